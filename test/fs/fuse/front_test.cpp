@@ -185,6 +185,7 @@ TEST_CASE("what is stored to mapped memory is written whole, or the kernel hears
   const auto pages = std::make_unique<Pages>();
   pages->fill('x');
   int error = 0;
+  bool has_invalidated_attributes = false;
   for (std::uint64_t offset = 0; error == 0 && offset < longer.size; offset += sizeof(Pages)) {
     fuse_write_in stored{};
     stored.fh = handle;
@@ -192,11 +193,14 @@ TEST_CASE("what is stored to mapped memory is written whole, or the kernel hears
     stored.size = sizeof(Pages);
     stored.write_flags = FUSE_WRITE_CACHE;
     kernel.send(FUSE_WRITE, put_together(stored, *pages), node);
-    const auto [failed, answer] = kernel.answer();
-    error = failed;
-    if (error == 0) REQUIRE(part_of<fuse_write_out>(answer).size == sizeof(Pages));
+    // Another thread invalidates the lost pages, before or after the reply.
+    auto message = kernel.answer();
+    for (; -message.first == FUSE_NOTIFY_INVAL_INODE; message = kernel.answer())
+      has_invalidated_attributes |= part_of<fuse_notify_inval_inode_out>(message.second).off < 0;
+    error = message.first;
+    if (error == 0) REQUIRE(part_of<fuse_write_out>(message.second).size == sizeof(Pages));
+    // A part of the failed request was written.
+    REQUIRE(has_invalidated_attributes == (error != 0));
   }
-  // A part of that request was written, so the attributes are invalidated before the reply.
-  REQUIRE(-error == FUSE_NOTIFY_INVAL_INODE);
-  CHECK(kernel.answer().first == ENOSPC);
+  CHECK(error == ENOSPC);
 }
