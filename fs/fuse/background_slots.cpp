@@ -15,12 +15,11 @@ constexpr Duration kBetweenLooks = std::chrono::milliseconds(10);
 constexpr std::size_t kHighestLimit = 65535;
 }  // namespace
 
-/// Other requests take slots too, such as a RELEASE that waits for the thaw.
 bool BackgroundSlots::are_scarce() const {
-  return context_.caches.context().transfers >= context_.settings.background_requests / 2U;
+  return running_.size() >= context_.settings.background_requests / 2U;
 }
 
-void BackgroundSlots::note_write() {
+void BackgroundSlots::note_arrival() {
   if (set_limit && is_idle() && are_scarce()) following_.spawn(follow());
 }
 
@@ -31,19 +30,29 @@ std::size_t BackgroundSlots::raised_limit() const {
       is_memory_short() ? 0 : std::max<std::size_t>(context_.volume.cache_bytes / 4 * 3, usual * kMaxFuseTransferBytes);
   const std::size_t free_bytes = budget_bytes - std::min(budget_bytes, context_.channel.buffers().used_bytes());
   const std::size_t further = std::min(usual, free_bytes / kMaxFuseTransferBytes);
-  return std::clamp(context_.caches.context().transfers + further, usual, kHighestLimit);
+  return std::clamp(running_.size() + further, usual, kHighestLimit);
 }
 
-/// It watches for as long as slots are scarce, because no further WRITE arrives once they are all taken.
+/// It watches for as long as slots are scarce, because no further request arrives once they are all taken.
+///
+/// A thread gets a slot only when the limit also exceeds the requests that the kernel holds back, such as write-back
+/// and RELEASE. Their number is unknown, so the limit climbs until a request arrives.
 Task<void> BackgroundSlots::follow() {
+  const std::size_t usual = context_.settings.background_requests;
+  std::size_t limit = usual;
   do {
+    const std::uint64_t arrivals = running_.mark();
     co_await context_.executor.sleep_for(kBetweenLooks);
     if (context_.disconnected) co_return;
     const bool is_frozen = context_.filesystem != nullptr && are_changes_frozen(*context_.filesystem);
-    const bool raises = are_scarce() && (is_frozen || context_.caches.context().evicting_writes != 0);
+    const bool raises = are_scarce() && (is_frozen || context_.control.is_calling() || markers_.is_awaited());
     context_.channel.set_compact(raises);
+    const bool climbs = !is_frozen && running_.mark() == arrivals;
+    limit = raises ? std::clamp(climbs ? limit + usual : 0, raised_limit(), kHighestLimit) : usual;
     if (!std::exchange(is_raised_, raises) && !raises) continue;
-    const Result<> set = co_await set_limit(raises ? raised_limit() : context_.settings.background_requests);
+    const Result<> set = co_await set_limit(limit);
+    // The call may be waiting for a write-back that the kernel holds back, and the new limit alone does not send it.
+    if (set && raises && climbs && !markers_.is_awaited()) following_.spawn(markers_.pass_queue());
     if (!set && raises && is_frozen && !std::exchange(has_complained_, true))
       context_.log.warning("reads may wait for the thaw, because FUSE's max_background cannot be raised: {}",
                            set.error().describe());

@@ -25,8 +25,8 @@ FuseConnection::FuseConnection(RequestContext& context, RequestHandlers& handler
       changed_(context.executor),
       throttle_(context.executor, context.channel.buffers()),
       throttled_(context.executor) {
-  context_.caches.context().max_background = context_.settings.background_requests;
   context_.caches.context().receive_requests = [this] { return receive_queued(); };
+  context_.caches.context().pass_background_queue = [this] { return markers_.pass_queue(); };
   context_.locks.on_suspended = [this](Message request) {
     suspended_.push_back(std::move(request));
     if (!paused_) serve_suspended();
@@ -155,8 +155,7 @@ bool FuseConnection::receive_queued() {
     if (received != Channel::Received::message) break;
     received_.push_back(*std::exchange(message, std::nullopt));
   }
-  const CacheContext& caches = context_.caches.context();
-  std::size_t background = caches.transfers;
+  std::size_t background = dispatcher_.background_requests().size();
   for (const Message& message : received_)
     background += is_background(message.header().opcode) ? 1 : 0;
   // A request may call this function again.
@@ -165,7 +164,7 @@ bool FuseConnection::receive_queued() {
     received_.pop_front();
     if (!context_.disconnected) dispatch(std::move(message));
   }
-  return background < caches.max_background;
+  return background < context_.settings.background_requests;
 }
 
 void FuseConnection::dispatch(Message message) {
@@ -197,9 +196,11 @@ void FuseConnection::dispatch(Message message) {
     request.succeed();
   } else if (opcode == FUSE_GETXATTR && asks_for_statistics(request)) {
     answer_statistics(std::move(request));
+  } else if (request.header().nodeid == QueueMarkers::kNode) {
+    markers_.serve(std::move(request));
   } else {
     dispatcher_.serve(std::move(request));
-    if (opcode == FUSE_WRITE) slots_.note_write();
+    if (is_background(opcode)) slots_.note_arrival();
   }
 }
 

@@ -89,7 +89,8 @@ class FuseConnection {
   Signal changed_;  ///< the protocol is agreed, or the connection has ended
   std::optional<Request> destroy_;
   std::unique_ptr<EventLoop::Watch> watch_;
-  BackgroundSlots slots_{context_};
+  QueueMarkers markers_{context_};
+  BackgroundSlots slots_{context_, dispatcher_.background_requests(), markers_};
   StandInSync stand_in_sync_{context_, handlers_, dispatcher_};
   RequestThrottle throttle_;
   Scope throttled_;  ///< runs resume_when_admitted()

@@ -32,6 +32,12 @@ FAILURE_TIMEOUT_SECONDS = int(os.environ.get("CORRAL_E2E_FAILURE_TIMEOUT", "2"))
 RECOVERY_SECONDS = 60
 
 
+def wait_until_stopped(pid, name):
+    threads = f"/proc/{pid}/task"
+    wait_until(lambda: all(b") T " in read(f"{threads}/{thread}/stat") for thread in os.listdir(threads)),
+               f"{name} stops")
+
+
 class Node:
     """One mount."""
 
@@ -79,9 +85,7 @@ class Node:
             os.kill(self.pid, number)
 
     def wait_until_stopped(self):
-        threads = f"/proc/{self.pid}/task"
-        wait_until(lambda: all(b") T " in read(f"{threads}/{thread}/stat") for thread in os.listdir(threads)),
-                   f"{self.name} stops")
+        wait_until_stopped(self.pid, self.name)
 
     def end(self):
         """Kills the supervisor and the mount process, as a power failure would."""

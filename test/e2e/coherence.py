@@ -68,17 +68,7 @@ def stalled_write(descriptor):
 
 def write_asynchronously(descriptor, data, meanwhile=lambda: None):
     """Writes by Linux AIO, at offset 0."""
-    numbers = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
-    io_setup, io_destroy, io_getevents, io_submit = numbers[platform.machine()]
-    context, source, event = ctypes.c_ulong(), ctypes.create_string_buffer(data), ctypes.create_string_buffer(32)
-    fields = struct.pack("16xHhIQQq16x", 1, 0, descriptor, ctypes.addressof(source), len(data), 0)
-    iocb = ctypes.create_string_buffer(fields)
-    support.system_call("syscall", io_setup, 1, ctypes.byref(context))
-    support.system_call("syscall", io_submit, context, 1, ctypes.byref(ctypes.c_void_p(ctypes.addressof(iocb))))
-    meanwhile()
-    support.collect_events(io_getevents, context, 1, event)
-    support.system_call("syscall", io_destroy, context)
-    return struct.unpack("16xq8x", event.raw)[0]
+    return support.run_aio(descriptor, True, [(bytearray(data), 0)], meanwhile)[0]
 
 
 class Coherence(cluster.ClusterTest):

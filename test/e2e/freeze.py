@@ -2,14 +2,11 @@
 """A freeze harms no service and blocks no read, and the manual's snapshot procedure works under load."""
 
 import contextlib
-import ctypes
 import json
 import mmap
 import os
-import platform
 import re
 import sqlite3
-import struct
 import subprocess
 import sys
 import threading
@@ -19,7 +16,7 @@ import cluster
 import support
 from cluster import read, write
 from service_support import ServiceTest
-from support import run, system_call, tool, wait_until
+from support import run, tool, wait_until
 
 TREE = os.path.join(os.path.dirname(os.path.realpath(__file__)), "../..")
 
@@ -34,18 +31,8 @@ def statistics(node):
 
 def write_asynchronously(path, count, size):
     """Has all these direct writes in flight at once, as far as the kernel lets it. Returns their results."""
-    numbers = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
-    io_setup, io_destroy, io_getevents, io_submit = numbers[platform.machine()]
-    context, events = ctypes.c_ulong(), ctypes.create_string_buffer(32 * count)
-    source = mmap.mmap(-1, size)
-    address = ctypes.addressof(ctypes.c_char.from_buffer(source))
     with open(os.open(path, os.O_WRONLY | os.O_DIRECT), "wb") as file:
-        iocb = ctypes.create_string_buffer(struct.pack("16xHhIQQq16x", 1, 0, file.fileno(), address, size, 0))
-        system_call("syscall", io_setup, count, ctypes.byref(context))
-        system_call("syscall", io_submit, context, count, (ctypes.c_void_p * count)(*[ctypes.addressof(iocb)] * count))
-        support.collect_events(io_getevents, context, count, events)
-        system_call("syscall", io_destroy, context)
-    return [result for result, in struct.iter_unpack("16xq8x", events.raw)]
+        return support.run_aio(file.fileno(), True, [(mmap.mmap(-1, size), 0)] * count)
 
 
 class Reads(cluster.ClusterTest):

@@ -58,6 +58,25 @@ def stat_fields(pid):
     return read(f"/proc/{pid}/stat").rpartition(b")")[2].split()
 
 
+def kill_before_the_write_is_read(server, descriptor):
+    """A child writes the file's second page, and is killed while the mount process is stopped."""
+    os.kill(server, signal.SIGSTOP)
+    try:
+        cluster.wait_until_stopped(server, "the server")
+        if (writer := os.fork()) == 0:
+            try:
+                os.pwrite(descriptor, b"k" * mmap.PAGESIZE, mmap.PAGESIZE)
+            finally:
+                os._exit(0)
+        wait_until(lambda: stat_fields(writer)[0] == b"S", "the writer waits")
+        os.kill(writer, signal.SIGKILL)
+        # Its exit waits for the server if it sends a FLUSH.
+        wait_until(lambda: int(stat_fields(writer)[6]) & PF_EXITING, "the writer exits")
+    finally:
+        os.kill(server, signal.SIGCONT)
+    os.waitpid(writer, 0)
+
+
 class Sharing(cluster.ClusterTest):
     def open(self, path, flags):
         descriptor = os.open(path, flags)
@@ -199,22 +218,6 @@ class Sharing(cluster.ClusterTest):
             write(f"{one}-{number}", RECORD)
             self.assertEqual(read(f"{two}-{number}"), RECORD)
 
-    def kill_before_the_write_is_read(self, node, descriptor):
-        node.send_signal(signal.SIGSTOP)
-        try:
-            node.wait_until_stopped()
-            if (writer := os.fork()) == 0:
-                try:
-                    os.pwrite(descriptor, b"k" * 4096, 4096)
-                finally:
-                    os._exit(0)
-            wait_until(lambda: stat_fields(writer)[0] == b"S", "the writer waits")
-            os.kill(writer, signal.SIGKILL)
-            wait_until(lambda: int(stat_fields(writer)[6]) & PF_EXITING, "the writer exits")
-        finally:
-            node.send_signal(signal.SIGCONT)
-        os.waitpid(writer, 0)
-
     def test_a_killed_writer_leaves_no_page(self):
         support.run(tool("corral"), "config", "set", self.image, "failure-timeout", "60s")
         one, two, _ = self.mount_all()
@@ -226,11 +229,35 @@ class Sharing(cluster.ClusterTest):
                     self.assertEqual(self.opened.enter_context(mmap.mmap(descriptor, 0))[4096], 0)
                 # Only the first write asks for the file's capabilities.
                 os.pwrite(descriptor, b"x", 0)
-                self.kill_before_the_write_is_read(one, descriptor)
+                kill_before_the_write_is_read(one.pid, descriptor)
                 if name == "mapped":
                     self.assertEqual(os.pread(descriptor, 1, 4096), bytes(1))
                 os.pwrite(self.open(two.path(name), os.O_WRONLY), b"n", 4096)
                 self.assertEqual(os.pread(descriptor, 2, 4096), b"n\0")
+        self.umount_all()
+
+    def test_direct_reads_in_all_background_slots_see_the_stores(self):
+        """Before Linux 6.6 the server writes the stores back for these READs, and that needs a slot too."""
+        one, _, _ = self.mount_all()
+        self.opened = self.enterContext(contextlib.ExitStack())
+        count = 1024
+        write(one.path("file"), bytes(count * mmap.PAGESIZE))
+        mapping = self.opened.enter_context(mmap.mmap(self.open(one.path("file"), os.O_RDWR), 0))
+        reader = self.open(one.path("file"), os.O_RDONLY | os.O_DIRECT)
+        pages = [(mmap.mmap(-1, mmap.PAGESIZE), number * mmap.PAGESIZE) for number in range(count)]
+        mapping[:] = b"s" * len(mapping)
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            thread = pool.submit(threading.get_native_id).result()
+            one.send_signal(signal.SIGSTOP)
+            try:
+                one.wait_until_stopped()
+                reading = pool.submit(support.run_aio, reader, False, pages)
+                wait_until(lambda: b"sys_io_" in read(f"/proc/{thread}/stack"), "the reader waits for the server")
+            finally:
+                one.send_signal(signal.SIGCONT)
+            self.assertEqual(reading.result(), [mmap.PAGESIZE] * count)
+        self.assertEqual({page[:] for page, _ in pages}, {b"s" * mmap.PAGESIZE})
+        self.opened.close()
         self.umount_all()
 
     def test_stat_shows_only_what_can_be_mapped(self):

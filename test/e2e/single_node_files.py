@@ -6,13 +6,11 @@ import concurrent.futures
 import fcntl
 import mmap
 import os
-import signal
 import struct
 import termios
 
 import support
-from sharing import PF_EXITING, stat_fields
-from support import wait_until
+from sharing import kill_before_the_write_is_read
 
 PAGE = mmap.PAGESIZE
 
@@ -48,31 +46,24 @@ class SingleNodeFiles(support.MountedTest):
             self.assertEqual(copying.result(), [1] * 200)
 
     def test_a_later_open_sees_nothing_of_an_unsent_write(self):
-        server = self.volume.server()
         with open(self.write("file", bytes(2 * PAGE)), "r+b", buffering=0) as file, \
                 mmap.mmap(file.fileno(), 0) as mapping:
             # The kernel itself drops the page unless it is mapped.
             self.assertEqual(mapping[PAGE], 0)
             # Only the first write asks for the file's capabilities.
             file.write(b"x")
-            os.kill(server, signal.SIGSTOP)
-            try:
-                wait_until(lambda: stat_fields(server)[0] == b"T", "the server stops")
-                if (writer := os.fork()) == 0:
-                    try:
-                        os.pwrite(file.fileno(), b"k" * PAGE, PAGE)
-                    finally:
-                        os._exit(0)
-                wait_until(lambda: stat_fields(writer)[0] == b"S", "the writer waits")
-                os.kill(writer, signal.SIGKILL)
-                # Its exit waits for the server only where the kernel ignores FOPEN_NOFLUSH.
-                wait_until(lambda: int(stat_fields(writer)[6]) & PF_EXITING, "the writer exits")
-            finally:
-                os.kill(server, signal.SIGCONT)
-            os.waitpid(writer, 0)
+            kill_before_the_write_is_read(self.volume.server(), file.fileno())
             # Without O_NOATIME the open would drop the pages for the sake of the access time.
             with open(os.open(self.path("file"), os.O_RDONLY | os.O_NOATIME), "rb") as reader:
                 self.assertEqual(reader.read(), b"x" + bytes(2 * PAGE - 1))
+
+    def test_an_earlier_mapping_sees_nothing_of_an_unsent_write(self):
+        with open(self.write("file", bytes(2 * PAGE)), "r+b") as reader, mmap.mmap(reader.fileno(), 0) as mapping, \
+                open(self.path("file"), "r+b", buffering=0) as writer:
+            self.assertEqual(mapping[PAGE], 0)
+            writer.write(b"x")
+            kill_before_the_write_is_read(self.volume.server(), writer.fileno())
+            self.assertEqual(mapping[:], b"x" + bytes(2 * PAGE - 1))
 
     def test_a_mount_is_free_before_the_last_close(self):
         """A descriptor of the server's would let umount(2) return before the volume is written."""

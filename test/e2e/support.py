@@ -10,18 +10,22 @@ import errno
 import hashlib
 import json
 import lzma
+import mmap
 import os
+import platform
 import re
 import select
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
 import threading
 import time
 import unittest
+from collections.abc import Callable, Sequence
 
 TOOLS = os.environ.get("CORRAL_TOOLS", "")
 BLOCK_SIZE = int(os.environ.get("CORRAL_E2E_BLOCK_SIZE", "4096"))
@@ -52,6 +56,24 @@ def collect_events(io_getevents: int, context: ctypes.c_ulong, count: int, event
                                 ctypes.byref(events, 32 * done), None)
         except InterruptedError:
             continue
+
+
+def run_aio(descriptor: int, writes: bool, transfers: Sequence[tuple[mmap.mmap | bytearray, int]],
+            meanwhile: Callable[[], object] = lambda: None) -> list[int]:
+    """Has all these buffers in flight at their offsets, as far as the kernel lets it. Returns the results."""
+    numbers = {"x86_64": (206, 207, 208, 209), "aarch64": (0, 1, 4, 2)}
+    io_setup, io_destroy, io_getevents, io_submit = numbers[platform.machine()]
+    count = len(transfers)
+    iocbs = [ctypes.create_string_buffer(struct.pack("16xHhIQQq16x", writes, 0, descriptor,
+                                                     ctypes.addressof(ctypes.c_char.from_buffer(buffer)), len(buffer),
+                                                     offset)) for buffer, offset in transfers]
+    context, events = ctypes.c_ulong(), ctypes.create_string_buffer(32 * count)
+    system_call("syscall", io_setup, count, ctypes.byref(context))
+    system_call("syscall", io_submit, context, count, (ctypes.c_void_p * count)(*map(ctypes.addressof, iocbs)))
+    meanwhile()
+    collect_events(io_getevents, context, count, events)
+    system_call("syscall", io_destroy, context)
+    return [result for result, in struct.iter_unpack("16xq8x", events.raw)]
 
 
 def kernel_version():

@@ -100,6 +100,8 @@ struct CacheContext {
   bool has_parallel_writes = false;
   /// Dispatches every request that the kernel has queued. Returns false if max_background may have held others back.
   std::function<bool()> receive_requests;
+  /// Returns when those have been dispatched too (QueueMarkers::pass_queue()).
+  std::function<Task<void>()> pass_background_queue;
   /// Counts the reads that the deadlock timer has failed (PageCache::ends_deadlock()), and describes each.
   std::uint64_t deadlocks = 0;
   std::function<void(const std::string&)> on_deadlock;
@@ -108,10 +110,7 @@ struct CacheContext {
   void note_blocked_open(BlockNo inode);
   std::uint64_t blocked_opens = 0;
   std::function<void(const std::string&)> on_blocked_open;
-  /// READs and WRITEs without a reply, and the number at which the kernel holds further background requests back.
-  std::size_t transfers = 0;
-  std::size_t max_background = 0;
-  std::size_t evicting_writes = 0;  ///< the direct WRITEs among them that wait for an eviction
+  std::size_t transfers = 0;  ///< READs and WRITEs without a reply
   RequestGaps gaps;
 
  private:

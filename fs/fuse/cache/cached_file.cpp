@@ -506,6 +506,12 @@ bool CachedFile::may_have_unsent_writes() const {
          context_.recent_kernel;
 }
 
+bool CachedFile::could_show_unsent_writes(std::uint32_t flags, bool direct) const {
+  const std::uint32_t access = flags & O_ACCMODE;
+  return access != O_RDONLY && !direct && handles_.reading > (access == O_RDWR ? 1U : 0U) && context_.tracks_files &&
+         context_.recent_kernel;
+}
+
 Task<void> CachedFile::drop_unknown_pages() {
   const std::uint64_t gaps = context_.gaps.count();
   const InodeLock::Pin pin = co_await lock_.pin(InodeLock::Wanted::without_data_glock);

@@ -64,6 +64,8 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// A killed thread may have copied bytes into pages whose WRITE never arrives. Linux 7.3 leaves those pages up to
   /// date (fuse_send_write_pages()). They would hide other nodes' writes, so a close drops them before its file locks.
   bool may_have_unsent_writes() const;
+  /// Whether another handle's mapping could show such a write of this counted handle. Its close must then send FLUSH.
+  bool could_show_unsent_writes(std::uint32_t flags, bool direct) const;
   /// Drops all pages, including those that no served request has shown.
   Task<void> drop_unknown_pages();
   /// Before a read that bypasses the page cache: what was stored through mappings on any node is in the file.

@@ -282,12 +282,7 @@ Task<Result<>> FileWrite::begin_direct() {
     CO_TRY_VOID(co_await volume.change());
   pages.add_gate(span_);
   for (;;) {
-    if (pages.may_be_cached(span_.range)) {
-      std::size_t& evicting = file().context().evicting_writes;
-      ++evicting;
-      co_await pages.evict(span_, InodeLock::Pin());
-      --evicting;
-    }
+    if (pages.may_be_cached(span_.range)) co_await pages.evict(span_, InodeLock::Pin());
     pages.set_yielding(span_, true);
     const Result<> begun = co_await begin();
     pages.set_yielding(span_, false);

@@ -503,21 +503,18 @@ Task<Result<>> PageCache::write_back(std::uint64_t end) {
 /// Before Linux 6.16 the kernel queues a copy of a dirty page and calls the page clean (fuse_writepage_locked()). It
 /// holds background requests back only while max_background of them are pending (flush_bg_queue()).
 ///
-/// Direct writes may hold all of those slots, so one with a slot does not wait for a free one, and this returns false.
-/// The kernel has written back its range before it sent the write (fuse_direct_io()). Only a store that races with the
-/// write can then undo it, as on a local filesystem.
+/// For speed, a direct write with a slot does not wait for those, and this returns false. The kernel has written back
+/// its range before it sent the write (fuse_direct_io()). Only a store that races with the write can then undo it, as
+/// on a local filesystem.
 Task<bool> PageCache::wait_for_copies(bool has_slot) {
   CacheContext& context = file_.context();
   if (context.recent_kernel || file_.handles().dirtying == 0 || context.cut_off) co_return true;
-  bool has_all = context.receive_requests();
-  while (!has_all && !has_slot && !context.cut_off) {
-    co_await context.executor.sleep_for(std::chrono::milliseconds(1));
-    has_all = context.cut_off || context.receive_requests();
-  }
+  if (!has_slot) co_await context.pass_background_queue();
+  const bool has_all = !has_slot || context.receive_requests();
   const std::uint64_t last = serial_;
   while (!write_backs_.empty() && write_backs_.front().serial <= last)
     co_await changed_.wait();
-  co_return has_all || !has_slot;
+  co_return has_all;
 }
 
 }  // namespace corral

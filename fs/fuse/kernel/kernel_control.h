@@ -112,6 +112,9 @@ class KernelControl {
   /// Returns when no copy of a page before `end` is waiting for its write-back. Before Linux 6.16 such a page counts as
   /// clean, and only a direct read waits for it (fuse_range_is_writeback() in fuse_direct_io()).
   virtual Task<Result<>> pass_copies(Target target, std::uint64_t end) = 0;
+  /// Queues the readahead of the page at this offset, which is a background request. It waits for a free slot, but not
+  /// for the reply. The kernel may skip it without an error.
+  virtual Task<Result<>> read_ahead(Target /*target*/, std::uint64_t /*offset*/) { co_return fail(EOPNOTSUPP); }
   /// The calls above keep the superblock alive for the next call, which would keep umount(2) from waiting for DESTROY.
   /// This releases the root, and the file with this node ID.
   virtual Task<void> release_mount(std::uint64_t node) = 0;
@@ -121,6 +124,8 @@ class KernelControl {
   /// that are waiting for that lock continue.
   virtual Task<Result<>> unblock_calls() { co_return Result<>{}; }
 
+  /// Whether any of the calls above is in flight.
+  virtual bool is_calling() const { return false; }
   /// Which of the calls above has caused a request with this thread ID.
   enum class Origin { application, refresh, lock_inode, other_call };
   virtual Origin origin(std::uint32_t thread) const = 0;

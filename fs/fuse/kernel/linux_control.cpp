@@ -528,6 +528,13 @@ Task<Result<>> LinuxControl::pass_copies(Target target, std::uint64_t end) {
   co_return result_of(outcome.error);
 }
 
+Task<Result<>> LinuxControl::read_ahead(Target target, std::uint64_t offset) {
+  const Outcome outcome = co_await with_kept_file(target, [offset](int file) {
+    return Outcome{.error = posix_fadvise(file, static_cast<off_t>(offset), 1, POSIX_FADV_WILLNEED)};
+  });
+  co_return result_of(outcome.error);
+}
+
 Task<void> LinuxControl::release_mount(std::uint64_t node) {
   if (node == kAllNodes) kept_.clear();
   kept_.erase(node);

@@ -58,8 +58,10 @@ class LinuxControl final : public KernelControl {
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
+  Task<Result<>> read_ahead(Target target, std::uint64_t offset) override;
   Task<void> release_mount(std::uint64_t node) override;
   Task<Result<>> unblock_calls() override;
+  bool is_calling() const override { return !calls_.empty(); }
   Origin origin(std::uint32_t thread) const override;
   bool is_in_this_process(std::uint32_t thread) const override;
   void note_own_request(std::uint32_t thread, bool is_pending) override;

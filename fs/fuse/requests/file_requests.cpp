@@ -145,7 +145,8 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
   file->count_handle(flags, direct, 1);
   fuse_open_out out{};
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
-  const bool needs_flush = context_.direct_writes.opened(out.fh, flags) || context_.locks.served();
+  const bool needs_flush = context_.direct_writes.opened(out.fh, flags) || context_.locks.served() ||
+                           file->could_show_unsent_writes(flags, direct);
   out.open_flags =
       (needs_flush ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) | (kernel_drops ? 0 : FOPEN_KEEP_CACHE);
   if (direct && file->allow_parallel_writes(given_flags)) out.open_flags |= protocol::kOpenParallelWrites;

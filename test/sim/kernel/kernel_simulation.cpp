@@ -32,6 +32,7 @@ class KernelSimulation {
   bool cuts_page() const { return options_.scenario == "kernel-cut"; }
   bool writes_image() const { return options_.scenario == "kernel-image"; }
   bool locks_eof_page() const { return options_.scenario == "kernel-eof"; }
+  bool has_few_slots() const { return options_.scenario == "kernel-slots"; }
   Pace draw_pace(bool may_starve);
   void fail_run(std::string what);
   void check(const Result<>& done, std::string_view what);
@@ -85,7 +86,7 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   const auto chosen = std::ranges::find(kKernelScenarios, options.scenario) - kKernelScenarios.begin();
   if (cuts_page())
     pattern_ = Pattern::one_node;
-  else if (chosen != 0 && !files_survive() && !has_gaps() && !writes_image() && !locks_eof_page())
+  else if (chosen != 0 && !files_survive() && !has_gaps() && !writes_image() && !locks_eof_page() && !has_few_slots())
     pattern_ = rotates_log() ? Pattern::race : static_cast<Pattern>(chosen - 1);
   file_.calls = static_cast<std::uint32_t>(random_.next());
   if (random_.chance(1, 2)) file_.calls |= static_cast<std::uint32_t>(random_.next());
@@ -95,6 +96,7 @@ KernelSimulation::KernelSimulation(const SimulationOptions& options, std::uint32
   if (cuts_page()) file_.calls |= 1U << std::to_underlying(Calls::stores) | 1U << std::to_underlying(Calls::truncates);
   if (files_survive()) file_.calls |= 1U << std::to_underlying(Calls::direct);
   if (writes_image()) file_.calls |= 1U << std::to_underlying(Calls::direct) | 1U << std::to_underlying(Calls::reopens);
+  if (has_few_slots()) file_.calls |= 1U << std::to_underlying(Calls::stores) | 1U << std::to_underlying(Calls::direct);
   file_.is_image = writes_image();
   file_.writers_race = pattern_ == Pattern::race;
   file_.fail = [this](std::string what) { fail_run(std::move(what)); };
@@ -168,6 +170,7 @@ Task<Result<>> KernelSimulation::mount(std::uint32_t number) {
   FrontSettings settings;
   settings.strict = random_.chance(1, 10);
   settings.files_survive = files_survive();
+  if (has_few_slots()) settings.background_requests = static_cast<std::uint16_t>(random_.between(2, 4));
   CO_TRY_VOID(co_await host.mount(settings, draw_pace(false)));
   host.front->watch_deadlocks([this, name](const std::string& what) {
     if (pattern_ != Pattern::race) fail_run(fmt::format("{}: {}{}", name, what, describe_waits()));

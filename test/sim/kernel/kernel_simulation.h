@@ -24,9 +24,9 @@
 
 namespace corral::sim {
 
-inline constexpr std::array<std::string_view, 10> kKernelScenarios{
-    "kernel",      "kernel-a",    "kernel-b",   "kernel-c",     "kernel-log",
-    "kernel-wait", "kernel-gaps", "kernel-cut", "kernel-image", "kernel-eof"};
+inline constexpr std::array<std::string_view, 11> kKernelScenarios{
+    "kernel",      "kernel-a",   "kernel-b",     "kernel-c",   "kernel-log",  "kernel-wait",
+    "kernel-gaps", "kernel-cut", "kernel-image", "kernel-eof", "kernel-slots"};
 
 /// The writers play one round for each second of `options.time`, however long their stalls make it.
 SimulationReport simulate_kernels(const SimulationOptions& options, std::uint32_t nodes, DiskImage volume);

@@ -30,7 +30,7 @@ TEST_CASE("applications get only right results, however threads stall", "[simula
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   const std::uint64_t runs = test::sweep_seeds(12);
   for (const std::string_view scenario : {"kernel-a", "kernel-b", "kernel-c", "kernel-log", "kernel-wait",
-                                          "kernel-gaps", "kernel-cut", "kernel-image", "kernel-eof"}) {
+                                          "kernel-gaps", "kernel-cut", "kernel-image", "kernel-eof", "kernel-slots"}) {
     for (std::uint64_t seed = first; seed < first + runs; ++seed) {
       INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << scenario);
       const SimulationReport report = run_kernels(seed, scenario);
@@ -50,6 +50,12 @@ TEST_CASE("a call has no effect after its process has exited, wherever a signal 
     CHECK(report.deeds > 300);
     CHECK(report.deaths > 0);
   }
+}
+
+TEST_CASE("requests in all background slots may wait for one that the kernel holds back", "[simulation][kernel]") {
+  const std::uint64_t seed = GENERATE(25, 147, 459, 1121);
+  INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario " << kKillScenario);
+  CHECK(run_kernels(seed, kKillScenario).wrong.value_or("").empty());
 }
 
 TEST_CASE("applications that outlive their node are told what they have lost", "[simulation][kernel]") {

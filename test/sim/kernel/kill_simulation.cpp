@@ -22,11 +22,6 @@ struct PausableHost {
   std::unique_ptr<Application> bystander;
 };
 
-Task<Result<>> set_max_background(ModelKernel* kernel, std::size_t limit) {
-  kernel->connection.set_max_background(limit);
-  co_return Result<>{};
-}
-
 /// A close and an unlock must complete, and a lock request may already have been granted.
 bool may_outlast_kill(const Connection::Call& call) {
   return call.opcode == FUSE_FLUSH || call.opcode == FUSE_SETLK || call.opcode == FUSE_SETLKW;
@@ -171,7 +166,6 @@ Task<Result<>> KillSimulation::mount(PausableHost& host, std::uint32_t number) {
     CO_TRY(inode_, co_await served.create_file());
   }
   CO_TRY_VOID(co_await served.mount(settings, pace_));
-  served.front->connection().background_slots().set_limit = std::bind_front(set_max_background, served.kernel.get());
   served.front->watch_deadlocks(
       [this, name](const std::string& what) { fail_run(fmt::format("{}: {}{}", name, what, describe_waits())); });
   if (random_.chance(1, 2)) host.bystander = std::make_unique<Application>(*served.kernel, file_, pace_);

@@ -86,6 +86,21 @@ Task<Result<>> direct_read_own(ModelKernel& kernel, Thread& thread, FileRef& fil
   const Result<std::string> bytes = co_await kernel.read(thread, file, {}, end);
   co_return !bytes && bytes.error().code() == EIO ? Result<>{} : fail(EPROTO);
 }
+
+Task<Result<>> read_ahead_own(ModelKernel& kernel, Thread& thread, std::uint64_t node, std::uint64_t offset) {
+  if (!co_await kernel.connection.wait_for_slot(thread)) co_return fail(EINTR);
+  co_await thread.step("queue the readahead");
+  fuse_read_in in{};
+  in.offset = offset;
+  in.size = kPageBytes;
+  kernel.connection.submit({.opcode = FUSE_READ,
+                            .node = node,
+                            .arguments = wire(in),
+                            .background = true,
+                            .end = [](const Connection::Reply&) {},
+                            .thread = thread.id});
+  co_return Result<>{};
+}
 }  // namespace
 
 template <class T>
@@ -197,6 +212,13 @@ Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, 
 Task<Result<>> ModelControl::pass_copies(Target target, std::uint64_t end) {
   return run<void>(target.node, "direct read", Origin::other_call,
                    [this, end](Thread& thread, FileRef& file) { return direct_read_own(kernel_, thread, file, end); });
+}
+
+/// The server calls this for the file of its markers, whose pages are not modelled.
+Task<Result<>> ModelControl::read_ahead(Target target, std::uint64_t offset) {
+  return run<void>(FUSE_ROOT_ID, "marker", Origin::other_call, [this, target, offset](Thread& thread, FileRef&) {
+    return read_ahead_own(kernel_, thread, target.node, offset);
+  });
 }
 
 Task<void> ModelControl::release_mount(std::uint64_t node) {

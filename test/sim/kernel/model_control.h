@@ -30,7 +30,9 @@ class ModelControl final : public KernelControl {
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
+  Task<Result<>> read_ahead(Target target, std::uint64_t offset) override;
   Task<void> release_mount(std::uint64_t node) override;
+  bool is_calling() const override { return helpers_.running() != 0; }
   Origin origin(std::uint32_t thread) const override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   Fate fate(std::uint32_t thread) const override;

@@ -15,12 +15,20 @@ Task<Result<BlockNo>> ServedKernel::create_file() {
   co_return entry.attributes.inode;
 }
 
+namespace {
+Task<Result<>> set_max_background(ModelKernel* kernel, std::size_t limit) {
+  kernel->connection.set_max_background(limit);
+  co_return Result<>{};
+}
+}  // namespace
+
 Task<Result<>> ServedKernel::mount(FrontSettings settings, Pace helpers) {
   settings.grants_leases = settings.notification_locks = !kernel->rules.skips_absent_names;
   settings.locks_eof_page = kernel->rules.locks_eof_page;
   front = std::make_unique<Front>(kernel->threads.executor, kernel->connection.end(),
                                   std::make_unique<ModelControl>(*kernel, helpers), node->filesystem.get(),
                                   VolumeFacts::of(*node->filesystem), settings, Logger(node->log));
+  front->connection().background_slots().set_limit = std::bind_front(set_max_background, kernel.get());
   front->set_file_locks(node->node->file_locks());
   CO_TRY_VOID(front->connection().start());
   Thread thread(kernel->threads, {});
