@@ -28,6 +28,7 @@ AFFECTED = {
     ".github/": "",
     ".clang-format": "",
     ".clang-tidy": TIDY,
+    ".clangd": "",
     "CHANGELOG.md": MANUAL,
     "README.md": MANUAL,
     "SECURITY.md": MANUAL,
