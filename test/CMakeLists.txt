@@ -153,8 +153,6 @@ corral_tool(mount-history SOURCES e2e/mount_history.cpp USES simulation)
 corral_tool(mixed-writers SOURCES e2e/mixed_writers.cpp USES base)
 
 # Programs that measure; see the head of each.
-corral_tool(device_bench SOURCES bench/device_bench.cpp USES disk base)
-corral_tool(lock_handover SOURCES bench/lock_handover.cpp USES dlm cluster disk base)
 corral_tool(lock_recovery SOURCES bench/lock_recovery.cpp USES dlm cluster disk base)
 add_executable(workload bench/workload.cpp)
 target_link_libraries(workload PRIVATE corral_options fmt::fmt)
