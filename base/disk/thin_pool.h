@@ -2,7 +2,7 @@
 ///
 /// A write then fails with ENOSPC if it touches a block that has no space in the pool yet: SCSI sense 27/07
 /// (base/disk/scsi/scsi.h), or a hole of an image file on a full filesystem. Other writes may still succeed, and the
-/// refused write can be repeated later. docs/internals/DESIGN.md describes how the filesystem continues.
+/// refused write can be repeated later. docs/internals/DISKS.md describes how the filesystem continues.
 #pragma once
 
 #include "base/clock.h"

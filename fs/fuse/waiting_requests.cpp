@@ -141,7 +141,7 @@ bool WaitingRequests::is_from_guest(const Waiting& waiting) const {
 }
 
 /// When the request fails because it may block the rejoin. The kernel does not show which request holds the lock that
-/// the rejoin needs. So the likely ones fail first, and guests last (the table in docs/internals/DESIGN.md).
+/// the rejoin needs. So the likely ones fail first, and guests last (the table in docs/internals/HANDOVER.md).
 Time WaitingRequests::deadline(const Waiting& waiting, bool slots_are_full) const {
   Time earliest = Time::max();
   const auto limit = [&earliest](std::optional<Time> since, Duration longest) {

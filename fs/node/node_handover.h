@@ -2,7 +2,7 @@
 ///
 /// At that moment no request is running, the log is empty, and no lock is changing. To the disk, the old process then
 /// simply dies. To the other nodes, a connection breaks and comes back. They keep the node's locks meanwhile, so the
-/// kernel's caches stay true. See "Upgrades" in docs/internals/DESIGN.md.
+/// kernel's caches stay true. See "Upgrades" in docs/internals/HANDOVER.md.
 #pragma once
 
 #include <functional>

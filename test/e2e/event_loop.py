@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The event loop of a member waits for nothing outside its process (docs/internals/DESIGN.md)."""
+"""The event loop of a member waits for nothing outside its process (docs/internals/PROCESS.md)."""
 
 import contextlib
 import fcntl

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Repeated work sends no message, and readers do not fight (DESIGN.md, "Independence")."""
+"""Repeated work sends no message, and readers do not fight (docs/internals/SPEED.md, "Independence")."""
 
 import json
 import mmap

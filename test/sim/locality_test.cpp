@@ -1,4 +1,4 @@
-// Nodes that share nothing do not notice each other (DESIGN.md, "Independence"). These tests count messages and waits.
+// Nodes that share nothing do not notice each other (docs/internals/SPEED.md). These tests count messages and waits.
 #include <set>
 
 #include "test/support/mounted_cluster.h"

@@ -1,4 +1,4 @@
-// Blocks are placed by their offset in the file (DESIGN.md, "Block placement"). These tests count extents and reads.
+// Blocks are placed by their offset in the file (docs/internals/CORE.md). These tests count extents and reads.
 #include <map>
 #include <numeric>
 #include <ranges>

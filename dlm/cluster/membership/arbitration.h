@@ -27,7 +27,7 @@ bool all_hear_each_other(std::span<const Voter> voters);
 /// The pairs that do not hear each other both ways.
 std::size_t broken_links(std::span<const Voter> voters);
 
-/// The best set in which all hear each other, ascending. "Network partitions" in docs/internals/DESIGN.md lists the
+/// The best set in which all hear each other, ascending. "Network partitions" in docs/internals/MEMBERSHIP.md lists the
 /// criteria. Every node that sees the same slots gets the same result, so a new criterion needs a new
 /// version of the rules (kRules).
 std::vector<NodeId> survivors(std::span<const Voter> voters, QuorumPolicy policy = QuorumPolicy::last_man_standing);

@@ -1,5 +1,5 @@
 /// One node's cluster membership, as a state machine without I/O: events go in, and actions come out. Membership
-/// (membership.h) executes the actions. See "Membership" in docs/internals/DESIGN.md for the rationale.
+/// (membership.h) executes the actions. See docs/internals/MEMBERSHIP.md for the rationale.
 ///
 /// A node first goes through the phases of JoinProtocol. It is then a member until it is refused, is evicted or leaves.
 /// A rejoining node gets a new object. A member's failure passes through the components in this order:
