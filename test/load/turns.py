@@ -24,7 +24,7 @@ import support  # noqa: E402
 from support import run, tool, wait_until  # noqa: E402
 
 GOAL_SECONDS = 0.1
-# For the loads that docs/reference/limits.md lists as missing the goal.
+# For the loads that docs/reference/limits.md shows in bold.
 KNOWN_MISS_SECONDS = 1.0
 WAITERS = int(os.environ.get("CORRAL_TURNS_WAITERS", "24000"))
 FILES = int(os.environ.get("CORRAL_TURNS_FILES", "100000"))
