@@ -66,6 +66,7 @@ class Membership final : private LinkUser {
   /// See MembershipCore::leave(); ended() tells when it is done.
   void leave();
   void leave_without_view();
+  void test_links() { perform(core_.test_links(environment_.executor.now())); }
   void give_recovery_up(Member dead) { core_.recoveries().give_up(dead); }
   /// The judge of the filesystem's RetryGate. Its verdict may change with each lease_renewed().
   RetryGate::Verdict judge(const RetryGate::Failure& failure);

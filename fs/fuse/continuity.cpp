@@ -97,6 +97,23 @@ std::vector<BlockNo> Continuity::files_with_dead_writers() const {
   return files;
 }
 
+std::vector<BlockNo> Continuity::without_survivors(std::vector<BlockNo> files) const {
+  std::erase_if(files, [this](BlockNo inode) {
+    return context_.survivors.would_survive(inode, context_.settings.files_survive);
+  });
+  return files;
+}
+
+std::vector<BlockNo> Continuity::files_with_endangered_locks() const {
+  return without_survivors(context_.locks.held().files());
+}
+
+std::vector<BlockNo> Continuity::files_with_endangered_writers() const {
+  std::vector<BlockNo> files = context_.caches.open_files();
+  std::erase_if(files, [this](BlockNo inode) { return context_.caches.file(inode)->handles().writing == 0; });
+  return without_survivors(std::move(files));
+}
+
 Task<Result<>> Continuity::attach(Filesystem& filesystem, std::vector<std::string> mounted) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.root() == context_.volume.root);
   if (!context_.lost_handles.any_undecided()) mounted.clear();

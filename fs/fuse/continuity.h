@@ -50,6 +50,9 @@ class Continuity {
   std::vector<FileLock> locks_on(BlockNo inode) const { return context_.locks.held().on(inode); }
   /// After withdraw(): the files that were open for writing, and do not survive.
   std::vector<BlockNo> files_with_dead_writers() const;
+  /// While serving: what those two would return if the incarnation were lost now.
+  std::vector<BlockNo> files_with_endangered_locks() const;
+  std::vector<BlockNo> files_with_endangered_writers() const;
   /// Attaches the next incarnation of the same volume. After an error that incarnation does not serve and must end, and
   /// files_with_lost_locks() may return more files. `mounted` are the paths in the volume that are mount points or
   /// sources of bind mounts.
@@ -70,6 +73,7 @@ class Continuity {
   Task<void> end_own_incarnation();
   Task<void> end_inherited_incarnation();
   void fail_readers_if_rolled_back(BlockNo inode);
+  std::vector<BlockNo> without_survivors(std::vector<BlockNo> files) const;
   Task<void> sync_while_endangered();
   Task<void> drop_caches_once();
 

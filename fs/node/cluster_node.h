@@ -136,6 +136,10 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   /// timeout, although they have looked again: with their names, and what to do.
   Task<Result<>> wait_until_all_see(std::uint64_t bytes);
 
+  /// See MembershipCore::test_links().
+  void test_links() {
+    if (incarnation_.membership && !incarnation_.ended) incarnation_.membership->test_links();
+  }
   /// 0 to 100: what this node says of itself to the others (health_check.h).
   void set_health(std::uint8_t health);
   /// What its slot says from the next heartbeat on.

@@ -231,7 +231,8 @@ std::string JobProcess::reason() const {
   const char* lost = what == Lost::changes ? "changes"
                      : what == Lost::lock  ? "a file lock"
                                            : "a descriptor for writing";
-  return loser == process ? fmt::format("it lost {}", lost) : fmt::format("process {} of its job lost {}", loser, lost);
+  return fmt::format("{} {} {}", loser == process ? "it" : fmt::format("process {} of its job", loser),
+                     certainty == Certainty::known ? "lost" : "may have lost", lost);
 }
 
 JobProcesses find_job_processes(const std::vector<Hit>& hits) {
@@ -240,7 +241,7 @@ JobProcesses find_job_processes(const std::vector<Hit>& hits) {
 
 /// All are stopped first. A script must not see its command die, and a child that is forked after the listing could not
 /// be found once its parent is dead.
-JobProcesses end_jobs(const std::vector<Hit>& hits) {
+JobProcesses end_jobs(const std::vector<Hit>& hits, Certainty certainty) {
   constexpr int kMostListings = 100;
   JobProcesses ended;
   std::map<pid_t, std::uint64_t> stopped;
@@ -266,6 +267,9 @@ JobProcesses end_jobs(const std::vector<Hit>& hits) {
   for (const auto& [process, seen_at] : stopped)
     send_signal(process, seen_at, SIGKILL);
   continue_ancestors(ancestors, ended.seen_at);
+  for (std::vector<JobProcess>* processes : {&ended.members, &ended.spared})
+    for (JobProcess& process : *processes)
+      process.certainty = certainty;
   return ended;
 }
 

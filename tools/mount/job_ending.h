@@ -14,6 +14,8 @@
 namespace corral {
 
 enum class Lost : std::uint8_t { changes, lock, descriptor };
+/// A loss is only possible while the node cannot find out whether it was fenced.
+enum class Certainty : std::uint8_t { known, possible };
 
 struct Hit {
   Job job;
@@ -29,8 +31,9 @@ struct JobProcess {
   std::uint32_t uid = 0;
   Lost what = Lost::changes;
   pid_t loser = 0;  ///< the process of its job that has had the loss
+  Certainty certainty = Certainty::known;
 
-  /// "it lost a file lock", or "process 12 of its job lost changes".
+  /// "it lost a file lock", or "process 12 of its job may have lost changes".
   std::string reason() const;
 };
 
@@ -43,7 +46,7 @@ struct JobProcesses {
 
 JobProcesses find_job_processes(const std::vector<Hit>& hits);
 /// Sends SIGKILL to the members, and does not wait for their exit.
-JobProcesses end_jobs(const std::vector<Hit>& hits);
+JobProcesses end_jobs(const std::vector<Hit>& hits, Certainty certainty = Certainty::known);
 
 /// The processes that still run, from their PIDs and a time at which each existed.
 std::vector<NamedProcess> still_running(const std::map<std::uint32_t, std::uint64_t>& processes);

@@ -62,8 +62,10 @@ LockHolders holders_among(const std::vector<UserOfFiles>& users, const std::vect
       holds = true;
       in_jobs.insert(user.process);
     }
-    if (holds) holders.jobs.push_back({locker.job, Lost::lock});
-    return holds;
+    if (!holds) return false;
+    holders.jobs.push_back({locker.job, Lost::lock});
+    holders.files_in_jobs.insert(locker.inode);
+    return true;
   };
   for (const LostWriters::Locker& locker : lockers) {
     // The common case needs no listing of all processes.

@@ -8,6 +8,7 @@
 /// All functions scan /proc, so do not call them on the event loop thread.
 #pragma once
 
+#include <set>
 #include <string>
 #include <vector>
 
@@ -26,6 +27,7 @@ std::string describe_holders(const std::vector<FileUser>& holders);
 struct LockHolders {
   std::vector<Hit> jobs;          ///< the lockers' jobs that still have their file open
   std::vector<FileUser> in_jobs;  ///< their processes that have it open
+  std::set<BlockNo> files_in_jobs;
   std::vector<Hit> heirs;
   /// Those outside the jobs that may hold a lock: the heirs, and others that must not be killed on suspicion.
   std::vector<FileUser> suspects;

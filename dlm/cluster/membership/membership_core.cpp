@@ -413,6 +413,27 @@ bool MembershipCore::misses_member() const {
          });
 }
 
+/// The argument 0 would claim a successful scan, and 1 the end of an MTU probe.
+Actions MembershipCore::test_links(Time now) {
+  const std::optional<Time> written = node_.lease.last_heartbeat();
+  if (!node_.is_member() || !written || now - *written < node_.timing.own_timeout / 8) return {};
+  for (const Member& member : node_.view.members)
+    node_.send(member, {.type = MembershipMessage::Type::ping, .number = 2});
+  return node_.take_actions();
+}
+
+/// The last eighth of the timeout leaves time to act before another node can get this node's locks.
+bool MembershipCore::may_be_fenced(Time now) const {
+  const std::optional<Time> written = node_.lease.last_heartbeat();
+  if (!node_.is_member() || !written || now < std::max(node_.lease.end(), *written + node_.timing.own_timeout / 8 * 7))
+    return false;
+  const KnownIncarnations& known = node_.incarnations;
+  return std::ranges::any_of(node_.view.members, [&](Member member) {
+    return member != node_.self && !known.peers().connected_to(member) && !known.has_left(member) &&
+           !known.is_fenced(member);
+  });
+}
+
 /// The shortest silence among the unrecovered nodes whose processes have exited, if there are any.
 std::optional<Duration> MembershipCore::silence_since_exit() const {
   std::optional<Duration> shortest;

@@ -48,6 +48,9 @@ class MembershipCore {
   Actions recovered(Member member);
   /// The reply to LastToLeave.
   Actions volume_settled();
+  /// Pings follow scans, so no traffic shows a cut link while the disk hangs. This pings the members if the heartbeat
+  /// is late. may_be_fenced() needs it to be called regularly.
+  Actions test_links(Time now);
   /// Leaves the cluster. The layer above has stopped using its journal, which is clean.
   Actions leave();
   /// This node cannot use the cluster area or the disk. A node that is not a member yet does not join.
@@ -101,6 +104,9 @@ class MembershipCore {
   bool may_be_evicted() const {
     return arbiter_.is_endangered() || node_.incarnations.is_about_to_be_expelled(node_.options.name);
   }
+  /// True if this node has been silent for almost the failure timeout, and has lost its link to a member. That member
+  /// may still have the disk, and fence this node unnoticed. A member that fences this node closes the link.
+  bool may_be_fenced(Time now) const;
   /// True if, by current knowledge, this node has to fence the incarnation.
   bool wants_fenced(Member member) const { return node_.incarnations.is_to_be_fenced(member); }
   /// True while the lease is valid, so that the node may serve from its caches. Check it again after every wait.

@@ -113,14 +113,17 @@ std::uint32_t SurvivingFiles::opener(BlockNo inode) const {
   return found != files_.end() ? found->second.opener : 0;
 }
 
+bool SurvivingFiles::would_survive(BlockNo inode, bool images_survive) const {
+  if (!may_survive(inode)) return false;
+  const File& file = files_.at(inode);
+  const bool is_written = std::ranges::any_of(file.flags, [](const auto& handle) { return writes(handle.second); });
+  if (!images_survive && (is_written || locks_.held().any_on(inode))) return false;
+  return file.identity.stamp != 0 || std::ranges::all_of(locks_.held().on(inode), announces_image);
+}
+
 void SurvivingFiles::lose(bool images_survive) {
-  for (const BlockNo inode : inodes()) {
-    const File& file = files_.at(inode);
-    const bool is_written = std::ranges::any_of(file.flags, [](const auto& handle) { return writes(handle.second); });
-    if (!file.is_durable() || (!images_survive && (is_written || locks_.held().any_on(inode))) ||
-        (file.identity.stamp == 0 && !std::ranges::all_of(locks_.held().on(inode), announces_image)))
-      give_up(inode);
-  }
+  for (const BlockNo inode : inodes())
+    if (!would_survive(inode, images_survive)) give_up(inode);
 }
 
 std::vector<BlockNo> SurvivingFiles::with_lost_locks() const {

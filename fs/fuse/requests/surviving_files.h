@@ -43,6 +43,8 @@ class SurvivingFiles {
   const std::map<std::uint64_t, std::uint32_t>& handles(BlockNo inode) const { return files_.at(inode).flags; }
   /// Whether the file can survive, as far as is known now.
   bool may_survive(BlockNo inode) const;
+  /// Whether lose() would keep the file.
+  bool would_survive(BlockNo inode, bool images_survive) const;
   bool is_only_read(BlockNo inode) const { return may_survive(inode) && files_.at(inode).identity.stamp == 0; }
   /// The process that opened the file for O_DIRECT last; 0 if there is none.
   std::uint32_t opener(BlockNo inode) const;

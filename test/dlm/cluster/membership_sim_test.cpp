@@ -459,6 +459,36 @@ TEST_CASE("a host that alone loses its disk is fenced after the failure timeout,
   });
 }
 
+TEST_CASE("a node whose commands hang suspects a fence before it happens, but only if a link is cut", "[sim]") {
+  for_seeds(8, [](std::uint64_t seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 3});
+    start_all(cluster);
+    const auto suspects_within = [&](Duration time) {
+      auto& membership = *cluster.node(0).membership;
+      for (; time > 0s; time -= 250ms) {
+        membership.test_links();
+        cluster.run_for(250ms);
+      }
+      return membership.core().may_be_fenced(cluster.clock.now());
+    };
+    const SimulatedFault hang{.effect = SimulatedFault::Effect::stuck};
+    cluster.node(0).device.add_fault(hang);
+    if (seed % 2 == 0) {
+      cluster.node(1).device.add_fault(hang);
+      cluster.node(2).device.add_fault(hang);
+      CHECK_FALSE(suspects_within(30s));
+      // One member is enough to fence the others.
+      cluster.kill(2, true);
+      CHECK(suspects_within(3s));
+    } else {
+      cluster.split({0}, {1, 2});
+      CHECK_FALSE(suspects_within(3500ms));
+      CHECK(suspects_within(1s));
+      CHECK(cluster.shared.keys.contains(NodeFencer::key(cluster.node(0).self())));
+    }
+  });
+}
+
 TEST_CASE("nodes whose commands all fail wait two minutes for the array", "[sim]") {
   SimulatedCluster cluster({.seed = 1, .nodes = 2});
   start_all(cluster);

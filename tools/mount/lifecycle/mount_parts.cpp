@@ -277,14 +277,18 @@ void MountParts::tell_own_event(const std::string& event, const std::string& det
   console.tell_event(event, text);
 }
 
-Task<void> MountParts::end_jobs(std::vector<Hit> hits) {
+Task<void> MountParts::end_jobs(std::vector<Hit> hits, Certainty certainty) {
   if (hits.empty()) co_return;
   JobProcesses ended;
-  co_await helpers.run([&] { ended = corral::end_jobs(hits); });
+  co_await helpers.run([&] { ended = corral::end_jobs(hits, certainty); });
   for (const JobProcess& member : ended.members)
     front->continuity().losses().writers().await(static_cast<std::uint32_t>(member.process), ended.seen_at);
   log_ended(ended, arguments.directory, log);
-  for (const nlohmann::json& event : events_about(ended.members))
+  tell_killed(ended.members);
+}
+
+void MountParts::tell_killed(const std::vector<JobProcess>& killed) {
+  for (const nlohmann::json& event : events_about(killed))
     tell_own_event("killed", event["detail"], event);
 }
 

@@ -53,7 +53,8 @@ struct MountParts {
   /// `about` has further fields.
   void tell_own_event(const std::string& event, const std::string& detail, nlohmann::json about = {});
   /// Kills the jobs, and reports that. Their processes become LostWriters::awaited().
-  Task<void> end_jobs(std::vector<Hit> hits);
+  Task<void> end_jobs(std::vector<Hit> hits, Certainty certainty = Certainty::known);
+  void tell_killed(const std::vector<JobProcess>& killed);
   /// Returns early if the mount ends.
   Task<void> pause(Duration time);
 

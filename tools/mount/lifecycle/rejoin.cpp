@@ -2,6 +2,7 @@
 
 #include <nlohmann/json.hpp>
 
+#include "tools/mount/lifecycle/isolation_watch.h"
 #include "tools/mount/loss_report.h"
 #include "tools/mount/mounted_paths.h"
 #include "tools/mount/subleases.h"
@@ -13,11 +14,13 @@ Task<void> Rejoin::run(std::unique_ptr<Predecessor> predecessor) {
   // An upgrade passes on the dead handles, but not who holds them.
   if (mount_.state.is(MountPhase::serving)) co_await find_dead_descriptors();
   while ((mount_.is_clustered() || mount_.state.is(MountPhase::restarted)) && !mount_.state.is_ending()) {
+    Scope watching(mount_.loop.executor());
+    if (mount_.arguments.rejoin) watching.spawn(watch_for_isolation(mount_));
     while (!mount_.life->loss() && !mount_.state.is_ending())
       co_await mount_.changed.wait();
-    if (mount_.state.is_ending()) co_return;
     const Duration served = mount_.loop.executor().now() - mount_.serves_since;
-    co_await withdraw();
+    if (!mount_.state.is_ending()) co_await withdraw();
+    co_await watching.join();
     if (mount_.state.is_ending()) co_return;
     const MountLife::Loss loss = *mount_.life->loss();
     if (!loss.may_rejoin || !mount_.arguments.rejoin || !mount_.is_clustered()) co_return co_await stay_lost();

@@ -1,6 +1,7 @@
 #include "tools/mount/lifecycle/rejoin_waits.h"
 
 #include "tools/mount/first_look.h"
+#include "tools/mount/lifecycle/hit_search.h"
 #include "tools/mount/volume_options.h"
 
 namespace corral {
@@ -52,44 +53,15 @@ Task<void> RejoinWaits::follow_options() {
   mount_.update_supervisor();
 }
 
-/// The record also has the owners that have unlocked since. An upgrade from release 0.4.0 leaves only a lock's PID.
-Task<LockHolders> RejoinWaits::find_holders(std::vector<BlockNo> files) {
-  const Continuity& continuity = mount_.front->continuity();
-  std::map<std::pair<BlockNo, std::uint64_t>, std::uint32_t> held;
-  for (const BlockNo file : files)
-    for (const FileLock& lock : continuity.locks_on(file))
-      held[{file, lock.owner}] = lock.process;
-  std::vector<LostWriters::Locker> lockers = continuity.losses().writers().lockers();
-  std::erase_if(lockers, [&held](const auto& locker) { return !held.contains({locker.inode, locker.owner}); });
-  for (const LostWriters::Locker& locker : lockers)
-    held.erase({locker.inode, locker.owner});
-  LockHolders holders;
-  co_await mount_.helpers.run([&, mount = mount_.kernel_mount.device_number()] {
-    for (const auto& [lock, process] : held)
-      if (const std::optional<ProcessIdentity> identity = identify_process(process))
-        lockers.push_back({lock.first, lock.second, find_job(*identity, false)});
-    holders = find_lock_holders(mount, files, lockers);
-  });
-  co_return holders;
-}
-
 /// All jobs are ended in one step, so that none sees another die.
 Task<void> RejoinWaits::end_hit_jobs() {
   const Continuity& continuity = mount_.front->continuity();
-  const bool kills_writers = mount_.arguments.lost_writers == MountArguments::LostWriters::kill;
   std::vector<BlockNo> locked;
+  std::vector<BlockNo> written;
   if (mount_.arguments.end_lock_holders) locked = take_new(continuity.files_with_lost_locks(), searched_for_lockers_);
-  // A helper may hold the lock for the writer, as the Proxmox VE plugin does for a guest.
-  const std::vector<BlockNo> written =
-      kills_writers ? take_new(continuity.files_with_dead_writers(), searched_for_writers_) : locked;
-  std::vector<Hit> hits;
-  if (kills_writers) hits = hits_of_losers(continuity.losses().writers());
-  if (!locked.empty()) std::ranges::move((co_await find_holders(locked)).jobs, std::back_inserter(hits));
-  const auto openers = continuity.losses().writers().opening_users({written.begin(), written.end()});
-  co_await mount_.helpers.run([&, mount = mount_.kernel_mount.device_number()] {
-    std::ranges::move(find_descriptor_holders(mount, written, openers), std::back_inserter(hits));
-  });
-  co_await end(std::move(hits));
+  if (mount_.arguments.lost_writers == MountArguments::LostWriters::kill)
+    written = take_new(continuity.files_with_dead_writers(), searched_for_writers_);
+  co_await end(co_await find_hits(mount_, std::move(locked), std::move(written)));
 }
 
 /// Returns when the killed processes have exited, also those that a crashed predecessor has killed.
@@ -116,7 +88,7 @@ Task<void> RejoinWaits::outlast_lock_holders() {
        has_waited = true) {
     if (!mount_.arguments.end_lock_holders) co_await follow_options();
     co_await end_hit_jobs();
-    LockHolders holders = co_await find_holders(continuity.files_with_lost_locks());
+    LockHolders holders = co_await find_holders(mount_, continuity.files_with_lost_locks());
     const bool may_end_heirs = mount_.arguments.end_lock_holders && holders.in_jobs.empty() && !holders.heirs.empty();
     if (may_end_heirs && has_waited) co_await end(std::move(holders.heirs));
     if (continuity.files_with_lost_locks().empty()) break;

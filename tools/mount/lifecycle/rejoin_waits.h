@@ -15,7 +15,6 @@
 #include <string>
 
 #include "tools/mount/lifecycle/mount_parts.h"
-#include "tools/mount/lock_holders.h"
 
 namespace corral {
 
@@ -35,7 +34,6 @@ class RejoinWaits {
   Task<bool> explain_hold();
   Task<void> outlast_hold();
   Task<void> outlast_writers();
-  Task<LockHolders> find_holders(std::vector<BlockNo> files);
   Task<void> end_hit_jobs();
   Task<void> end(std::vector<Hit> hits);
 
