@@ -1,6 +1,7 @@
 #include "tools/mount/job_ending.h"
 
 #include <algorithm>
+#include <array>
 #include <chrono>
 #include <csignal>
 #include <optional>
@@ -29,6 +30,28 @@ bool has_run_since(std::uint32_t process, std::uint64_t seen_at) {
   return started && *started <= seen_at;
 }
 
+/// Whether a POSIX shell's command line names a script or has -c. Such a shell reads no commands from its terminal,
+/// even with -i or -m.
+bool runs_script(const std::vector<std::string>& words) {
+  static constexpr std::array<std::string_view, 7> kShells{"sh", "bash", "dash", "ash", "ksh", "mksh", "zsh"};
+  if (words.empty()) return false;
+  std::string_view name = words.front();
+  name.remove_prefix(name.find_last_of("/-") + 1);
+  if (std::ranges::count(kShells, name) == 0) return false;
+  for (std::size_t i = 1; i < words.size(); ++i) {
+    const std::string& word = words[i];
+    if (!word.starts_with('-') && !word.starts_with('+')) return true;
+    if (word.starts_with("--")) {
+      if (word == "--rcfile" || word == "--init-file" || word == "--emulate") ++i;
+      continue;
+    }
+    // With -s the operands are only positional parameters.
+    if (word.contains('s')) return false;
+    if (word.ends_with('o') || word.ends_with('O')) ++i;
+  }
+  return false;
+}
+
 /// One listing of /proc, and the members of jobs in it.
 class JobSearch {
  public:
@@ -38,6 +61,7 @@ class JobSearch {
       if (!identity) continue;
       children_.emplace(identity->parent, identity->process);
       groups_.emplace(identity->group, identity->process);
+      if (identity->process == identity->group) group_leaders_.emplace(identity->session, identity->process);
       processes_.emplace(pid, Process{*std::move(identity), cgroup_of_process(static_cast<std::uint32_t>(pid))});
     }
     found_.seen_at = ticks_since_boot();
@@ -77,11 +101,13 @@ class JobSearch {
            serves_a_mount(static_cast<pid_t>(process.process));
   }
 
-  /// A shell with job control leads a process group, ignores SIGTSTP, and has a terminal.
+  /// A shell with job control leads a process group, ignores SIGTSTP, and has a terminal. So does a script under
+  /// `bash -i`.
   static bool is_login_shell(const Process& process) {
     constexpr std::size_t kTerminalField = 4;
-    return process.process == process.group && process.ignores(SIGTSTP) && !is_in_exec(process.process) &&
-           number_in_stat_of(process.process, kTerminalField) != 0;
+    return process.has_job_control() && !is_in_exec(process.process) &&
+           number_in_stat_of(process.process, kTerminalField) != 0 &&
+           !runs_script(words_of_process(static_cast<int>(process.process), "cmdline"));
   }
 
   bool is_bystander(const Process& process) const { return is_vital(process) || is_login_shell(process); }
@@ -142,16 +168,43 @@ class JobSearch {
     const std::uint32_t outer_group = count < job.members.size() ? job.members[count].group : job.outer_group;
     for (const Job::Member& member : std::span(job.members).first(count))
       if (member.group != 0 && member.group != outer_group) add_group(hit, member);
+    const std::span<const Job::Member> members = std::span(job.members).first(count);
+    if (count != 0 && members.back().group != outer_group && !may_have_had_login_shell(members))
+      add_orphaned_groups(hit, members.back());
+  }
+
+  /// Once a login shell has exited, its other commands are orphans too.
+  bool may_have_had_login_shell(std::span<const Job::Member> members) const {
+    return std::ranges::any_of(members, [this](const Job::Member& member) {
+      return member.has_job_control && find_running(member) == nullptr;
+    });
+  }
+
+  /// timeout(1) leads a group of its own, so only the session links it to the script once its parent has exited. If the
+  /// script does not lead that session, only what was started after the job's request counts.
+  void add_orphaned_groups(const Hit& hit, const Job::Member& script) {
+    if (script.session == 0 || is_reused(script.session, script.seen_at)) return;
+    const auto [begin, end] = group_leaders_.equal_range(script.session);
+    for (auto entry = begin; entry != end; ++entry) {
+      const Process& leader = *find(entry->second);
+      const Process* parent = find(leader.parent);
+      const bool is_orphan =
+          leader.process != leader.session && (parent == nullptr || parent->session != leader.session);
+      if (is_orphan && (script.process == script.session || !has_run_since(leader.process, script.seen_at - 1)))
+        add_group(hit, {.group = leader.group, .session = leader.session, .seen_at = found_.seen_at});
+    }
+  }
+
+  /// Only a new leader can reuse the number of a group or session.
+  bool is_reused(std::uint32_t number, std::uint64_t seen_at) const {
+    return find(number) != nullptr && !is_in_exec(number) && start_of_process(number).value_or(0) > seen_at;
   }
 
   void add_group(const Hit& hit, const Job::Member& member) {
     const auto [begin, end] = groups_.equal_range(member.group);
     if (begin == end || !searched_groups_.emplace(member.group, hit.job.uid, hit.job.cgroup, member.seen_at).second)
       return;
-    // Only a new leader can reuse the number of a group.
-    if (find(member.group) != nullptr && !is_in_exec(member.group) &&
-        start_of_process(member.group).value_or(0) > member.seen_at)
-      return;
+    if (is_reused(member.group, member.seen_at)) return;
     const auto owns_group = [this](const auto& entry) {
       const Process& process = *find(entry.second);
       return !serves_a_mount(static_cast<pid_t>(process.process)) && is_bystander(process);
@@ -184,6 +237,7 @@ class JobSearch {
   std::map<std::uint32_t, Process> processes_;
   std::multimap<std::uint32_t, std::uint32_t> children_;
   std::multimap<std::uint32_t, std::uint32_t> groups_;
+  std::multimap<std::uint32_t, std::uint32_t> group_leaders_;  ///< by session
   std::set<std::uint32_t> vital_;
   std::set<std::uint32_t> in_some_job_;
   std::set<std::tuple<std::uint32_t, std::uint32_t, std::uint64_t, std::uint64_t>> searched_groups_;

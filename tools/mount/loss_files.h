@@ -15,7 +15,7 @@ namespace corral {
 
 /// The record for a new mount of the volume with this UUID. Without access to /run, it ends with the mount.
 Result<SharedTable> create_loss_record(const std::string& volume, const Logger& log);
-/// For a mount that ends with nothing on record.
+/// For a mount that ends with an empty record.
 void remove_loss_record(int descriptor);
 
 /// Who has taken file locks through this host's mounts of the volume, dead or alive.

@@ -1,17 +1,13 @@
 #include "fs/fuse/kernel/caller_job.h"
 
 #include <algorithm>
-#include <atomic>
-#include <chrono>
 #include <csignal>
 #include <cstdlib>
 #include <fstream>
-#include <future>
-#include <system_error>
-#include <thread>
 
 #include <fmt/format.h>
 
+#include "base/fnv.h"
 #include "base/process_state.h"
 #include "fs/fuse/kernel/caller_process.h"
 
@@ -20,7 +16,6 @@ namespace corral {
 namespace {
 /// A script can nest without bound, and the lookup delays all requests.
 constexpr std::size_t kMostMembers = 32;
-constexpr std::chrono::milliseconds kLongestCgroupRead{200};
 
 /// From the label to the end of its line, as in proc_pid_status(5).
 std::string field_of(const std::string& status, std::string_view label) {
@@ -43,31 +38,6 @@ bool ignores_keyboard(const ProcessIdentity& process) {
 bool is_worker_of(const ProcessIdentity& process, const ProcessIdentity& parent, bool is_waiting) {
   return process.name == parent.name && (!is_waiting || is_forked_without_exec(process.process));
 }
-
-/// A migration between cgroups can hold up the read while it waits for a process that waits for this mount, so the
-/// event loop leaves the read to a thread. If that stalls, the cgroups are unknown, and are compared when the job ends.
-std::vector<std::uint64_t> cgroups_of(const std::vector<ProcessIdentity>& processes) {
-  static std::atomic<int> stalled = 0;
-  std::vector<std::uint64_t> unknown(processes.size());
-  if (stalled > 0) return unknown;
-  const auto is_settled = std::make_shared<std::atomic<bool>>(false);
-  std::packaged_task<std::vector<std::uint64_t>()> read([processes, is_settled] {
-    std::vector<std::uint64_t> cgroups(processes.size());
-    std::ranges::transform(processes, cgroups.begin(), cgroup_of_process, &ProcessIdentity::process);
-    if (is_settled->exchange(true)) --stalled;
-    return cgroups;
-  });
-  std::future<std::vector<std::uint64_t>> cgroups = read.get_future();
-  try {
-    std::thread(std::move(read)).detach();
-  } catch (const std::system_error&) {
-    return unknown;
-  }
-  if (cgroups.wait_for(kLongestCgroupRead) == std::future_status::ready || is_settled->exchange(true))
-    return cgroups.get();
-  ++stalled;
-  return unknown;
-}
 }  // namespace
 
 std::optional<ProcessIdentity> identify_process(std::uint32_t thread) {
@@ -83,18 +53,20 @@ std::optional<ProcessIdentity> identify_process(std::uint32_t thread) {
                          .name = field_of(status, "Name:\t")};
 }
 
-/// The hash is FNV-1a, since every release must compute the same one.
 std::uint64_t cgroup_of_process(std::uint32_t process) {
   std::ifstream file(fmt::format("/proc/{}/cgroup", process));
-  std::uint64_t hash = 0;
+  std::string cgroups;
   for (std::string line; std::getline(file, line);) {
     // Version 1 shows the root for a process that is exiting, and other hierarchies come and go.
-    if (!line.starts_with("0::") && !line.contains(":name=systemd:") && !line.contains(":memory:")) continue;
-    if (hash == 0) hash = 0xcbf29ce484222325;
-    for (const char byte : line)
-      hash = (hash ^ static_cast<unsigned char>(byte)) * 0x100000001b3;
+    if (line.starts_with("0::") || line.contains(":name=systemd:") || line.contains(":memory:")) cgroups += line;
   }
-  return hash;
+  return cgroups.empty() ? 0 : fnv1a(cgroups);
+}
+
+std::vector<std::uint64_t> cgroups_of_processes(const std::vector<std::uint32_t>& processes) {
+  std::vector<std::uint64_t> cgroups(processes.size());
+  std::ranges::transform(processes, cgroups.begin(), cgroup_of_process);
+  return cgroups;
 }
 
 bool Job::describes(const ProcessIdentity& caller) const {
@@ -103,7 +75,7 @@ bool Job::describes(const ProcessIdentity& caller) const {
          uid == caller.uid && parent == caller.parent;
 }
 
-Job find_job(const ProcessIdentity& caller, bool is_waiting) {
+Job find_job(const ProcessIdentity& caller, bool is_waiting, const ReadCgroups& read_cgroups) {
   Job job{.members = {}, .uid = caller.uid, .parent = caller.parent};
   const std::uint64_t now = ticks_since_boot();
   std::vector<ProcessIdentity> chain{caller};
@@ -116,7 +88,9 @@ Job find_job(const ProcessIdentity& caller, bool is_waiting) {
     }
     chain.push_back(*parent);
   }
-  const std::vector<std::uint64_t> cgroups = cgroups_of(chain);
+  std::vector<std::uint32_t> processes(chain.size());
+  std::ranges::transform(chain, processes.begin(), &ProcessIdentity::process);
+  const std::vector<std::uint64_t> cgroups = read_cgroups(processes);
   job.cgroup = cgroups.front();
   for (std::size_t i = 0; i < chain.size(); ++i) {
     const ProcessIdentity& process = chain[i];
@@ -126,7 +100,8 @@ Job find_job(const ProcessIdentity& caller, bool is_waiting) {
     }
     const bool is_background = i + 1 < chain.size() && !process.is_in_container && ignores_keyboard(process) &&
                                !ignores_keyboard(chain[i + 1]);
-    job.members.push_back({process.process, process.group, process.session, is_background, now});
+    job.members.push_back(
+        {process.process, process.group, process.session, is_background, now, process.has_job_control()});
   }
   return job;
 }

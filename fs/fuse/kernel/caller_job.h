@@ -2,7 +2,9 @@
 /// A command such as cp has usually exited when its changes are lost, so its job is looked up while it runs.
 #pragma once
 
+#include <csignal>
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
@@ -21,12 +23,15 @@ struct ProcessIdentity {
   std::string name;
 
   bool ignores(int signal) const { return (ignored_signals >> (signal - 1) & 1) != 0; }
+  bool has_job_control() const { return process == group && ignores(SIGTSTP); }
 };
 /// Empty if the thread has exited, or is outside this PID namespace.
 std::optional<ProcessIdentity> identify_process(std::uint32_t thread);
 
 /// A hash of /proc/ID/cgroup, or 0 if there is no such process. The read may wait for a migration between cgroups.
 std::uint64_t cgroup_of_process(std::uint32_t process);
+std::vector<std::uint64_t> cgroups_of_processes(const std::vector<std::uint32_t>& processes);
+using ReadCgroups = std::function<decltype(cgroups_of_processes)>;
 
 struct Job {
   struct Member {
@@ -37,6 +42,8 @@ struct Job {
     bool is_background = false;
     /// In clock ticks since the boot. A process with this PID that has started later is another one.
     std::uint64_t seen_at = 0;
+    /// It leads a process group and ignores SIGTSTP, as a login shell does.
+    bool has_job_control = false;
   };
   /// The caller, and then its ancestors while they have its real UID, cgroup and session. The parent of a worker that
   /// was forked without exec(2) may have another session, as PostgreSQL's postmaster does.
@@ -51,7 +58,8 @@ struct Job {
   bool may_share_cgroup(std::uint64_t other) const { return cgroup == 0 || other == 0 || other == cgroup; }
 };
 
-/// `is_waiting` is false for a request that may be asynchronous. This may run on the event loop.
-Job find_job(const ProcessIdentity& caller, bool is_waiting);
+/// `is_waiting` is false for a request that may be asynchronous. On the event loop, `read_cgroups` must not wait for
+/// long (cgroup_reader.h).
+Job find_job(const ProcessIdentity& caller, bool is_waiting, const ReadCgroups& read_cgroups = cgroups_of_processes);
 
 }  // namespace corral

@@ -28,7 +28,7 @@ struct FrontSettings {
   bool strict = false;
   bool follows_client = false;  ///< see client_follower.h
   bool files_survive = false;   ///< onloss=wait, see surviving_files.h
-  bool tracks_writers = false;  ///< requests come from real processes, whose jobs go on record (lost_writers.h)
+  bool tracks_writers = false;  ///< requests come from real processes, whose jobs are recorded (lost_writers.h)
   /// The kernel's trial (kernel_assumptions.h) may turn these off.
   bool grants_leases = true;
   bool trusts_version = true;  ///< for CacheContext::recent_kernel

@@ -19,7 +19,8 @@ JobId CallerJobs::of(std::uint32_t thread, bool is_waiting, Time now) {
   if (writers_.jobs().find(job) != nullptr) return job;
   const std::optional<ProcessIdentity> caller = identify_process(thread);
   job = caller ? writers_.jobs().renew(*caller, ticks_since_boot()) : 0;
-  if (caller && job == 0) job = writers_.add_job(find_job(*caller, is_waiting));
+  if (caller && job == 0)
+    job = writers_.add_job(find_job(*caller, is_waiting, std::bind_front(&CgroupReader::read, &cgroups_)));
   return job;
 }
 

@@ -1,10 +1,11 @@
-/// Finds the job of a request's thread, and puts it on record (lost_writers.h).
+/// Finds the job of a request's thread, and records it (lost_writers.h).
 #pragma once
 
 #include <cstdint>
 #include <unordered_map>
 
 #include "base/clock.h"
+#include "fs/fuse/loss/cgroup_reader.h"
 #include "fs/fuse/loss/lost_writers.h"
 
 namespace corral {
@@ -18,6 +19,7 @@ class CallerJobs {
 
  private:
   LostWriters& writers_;
+  CgroupReader cgroups_;
   std::unordered_map<std::uint32_t, JobId> by_thread_;
   Time expires_{};
 };

@@ -21,8 +21,8 @@ void JobTable::restore() {
   });
   record_.read(LossRecord::Kind::job_member, [this](LossRecord::Key key, const LossRecord::Value& value) {
     if (const auto job = jobs_.find(key.first); job != jobs_.end())
-      job->second.members.at(key.second) = {narrow(value[0]), narrow(value[1]), narrow(value[2]), value[3] != 0,
-                                            value[4]};
+      job->second.members.at(key.second) = {narrow(value[0]), narrow(value[1]), narrow(value[2]),
+                                            value[3] != 0,    value[4],         value[5] != 0};
   });
   for (const auto& [id, job] : jobs_)
     latest_[job.members.front().process] = id;
@@ -30,7 +30,8 @@ void JobTable::restore() {
 
 void JobTable::store(JobId id, std::size_t index, const Job::Member& member) {
   record_.put({LossRecord::Kind::job_member, id, index},
-              {member.process, member.group, member.session, member.is_background ? 1U : 0U, member.seen_at});
+              {member.process, member.group, member.session, member.is_background ? 1U : 0U, member.seen_at,
+               member.has_job_control ? 1U : 0U});
 }
 
 /// The job's own record comes last, so a successor finds all of its members.

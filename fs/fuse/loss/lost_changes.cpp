@@ -3,6 +3,8 @@
 #include <algorithm>
 #include <bit>
 
+#include "base/fnv.h"
+
 namespace corral {
 
 namespace {
@@ -13,11 +15,8 @@ LossRecord::Key file_key(LossRecord::Kind kind, UniqueInode inode) {
 }
 }  // namespace
 
-/// The hash is FNV-1a, since every release must compute the same one.
 LostChanges::Name LostChanges::name_of(BlockNo directory, std::string_view name) {
-  Name result{.directory = directory.value, .hash = 0xcbf29ce484222325, .start = {}};
-  for (const char byte : name)
-    result.hash = (result.hash ^ static_cast<unsigned char>(byte)) * 0x100000001b3;
+  Name result{.directory = directory.value, .hash = fnv1a(name), .start = {}};
   name.copy(result.start.data(), result.start.size());
   return result;
 }

@@ -47,7 +47,7 @@ class LostWriters {
   /// They may have unlocked the file since.
   std::vector<Locker> lockers() const;
 
-  /// All writers on record have lost changes.
+  /// All recorded writers have lost changes.
   void lose();
   /// The jobs that have lost changes, until forget_losers().
   std::vector<Job> losers() const;
