@@ -186,6 +186,7 @@ struct CommandLine {
   MountArguments arguments;
   std::vector<std::string> words;         ///< all of it
   std::optional<Result<bool>> clustered;  ///< after the first look at the volume
+  std::vector<JobProcess> killed;         ///< the lock holders of an earlier mount
   bool foreground = false;
   bool verbose = false;
 };
@@ -270,7 +271,7 @@ Result<bool> clear_earlier_mount(CommandLine& line) {
   if (KernelMount::is_mounted_on(arguments.device, directory)) return false;
   if (!KernelMount::find_mount_elsewhere(arguments.device, directory)) look_at_volume(line);
   SystemLogSink log(kProgram, LogLevel::info, true, !line.foreground);
-  TRY_VOID(outlast_earlier_holders(arguments, {}, Logger(log)));
+  TRY_VOID(outlast_earlier_holders(arguments, {}, Logger(log), line.killed));
   TRY(const bool was_dead, cover_dead_mounts(directory, arguments.device, Logger(log)));
   if (!was_dead) return false;
   complain(fmt::format("{}: replacing a dead mount", arguments.directory));
@@ -340,10 +341,10 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   keep_memory_reserve(kMemoryReserve);
   lock_memory(Logger(log));
   if (supervisor) set_map_owner(supervisor.process());
-  Result<> done =
-      MountService(std::move(line.arguments), log,
-                   {line.words, std::move(supervisor), std::move(inheritance), line.clustered.value_or(false)})
-          .run(ready);
+  Result<> done = MountService(std::move(line.arguments), log,
+                               {line.words, std::move(supervisor), std::move(inheritance),
+                                line.clustered.value_or(false), std::move(line.killed)})
+                      .run(ready);
   if (!done && !usable) log.write(LogLevel::error, done.error().describe());
   return finish(done ? 0 : kFailed);
 }

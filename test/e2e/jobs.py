@@ -10,7 +10,7 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 import support
 from cluster import assert_logged, read, write
@@ -81,6 +81,8 @@ class Fence(JobTest):
             "wrappers": self.script(f"timeout 60 nice sh -c 'cp /etc/passwd two; true'; {READY}"),
             "mkdir lock": self.script(f"mkdir guard; sleep 600 & echo $!; {READY}", 2),
             "orphan": self.script("cp /etc/passwd three; sleep 600 & echo $!"),
+            "orphaned wrapper": self.script(f"timeout 60 cp /etc/passwd eight; timeout 600 sh -c '{READY}' &"),
+            "wrapper of a subshell": self.script(f"mkdir nine; (timeout 600 sh -c '{READY}' &); {READY}", 2),
             "exited in the background": self.script(f"sleep 600 & echo $!; cp /etc/passwd four & wait $!; {READY}", 2),
             "awaited": self.script("echo $$; sh -c 'mkdir five; echo $$; exec sleep 600' & wait", 2),
             "container": self.script("unshare --pid --fork sh -c 'mkdir six; read -r pid rest < /proc/self/stat; "
@@ -155,14 +157,14 @@ class Fence(JobTest):
         self.check({"container": [container]}, {"runtime": [runtime]})
         self.finish()
 
-    def login(self, shell: str, command: str) -> tuple[int, int]:
+    def login(self, shell: str, command: str, *arguments: str) -> tuple[int, int]:
         """Returns the shell, and the PID that the command has written to $report."""
         report = os.path.join(self.folder, f"report{len(os.listdir(self.folder))}")
         master, terminal = pty.openpty()
         self.files.callback(os.close, master)
-        process = subprocess.Popen(["setsid", "--ctty", shell, "-i"], stdin=terminal, stdout=terminal, stderr=terminal,
-                                   cwd=self.victim.root, env={"PATH": os.environ["PATH"], "report": report,
-                                                              "HOME": self.folder})
+        process = subprocess.Popen(["setsid", "--ctty", shell, "-i", *arguments], stdin=terminal, stdout=terminal,
+                                   stderr=terminal, cwd=self.victim.root,
+                                   env={"PATH": os.environ["PATH"], "report": report, "HOME": self.folder})
         os.close(terminal)
         self.files.enter_context(process)
         self.track(process.pid)
@@ -180,8 +182,24 @@ class Fence(JobTest):
             login, script = self.login(shell, f"sh -c 'mkdir {shell}.d; echo $$ > $report; exec sleep 600'")
             spared[f"{shell} with a script"], ended[f"script in {shell}"] = [login], [script]
             ended[f"own loss of {shell}"] = [self.login(shell, f"echo x > {shell}.own; echo $$ > $report")[0]]
+        spared["with options"] = list(self.login("bash", "mkdir options; echo $$ > $report", "-o", "vi", "-s", "word"))
         self.lose()
         self.check(ended, spared)
+        self.finish()
+
+    def test_a_script_on_a_terminal_is_ended(self):
+        self.begin()
+        path = os.path.join(self.folder, "script")
+        write(path, b"mkdir $$; echo $$ > $report; read -r line")
+        ended = {"file": list(self.login("bash", "", path)), "-c": list(self.login("bash", "", "-c", f". {path}"))}
+        orphan = """timeout 600 sh -c 'echo $$ > $report; exec sleep 600' &"""
+        write(path + ".orphan", f"mkdir $$; {orphan}".encode())
+        login, ended_orphan = self.login("bash", f"sh {path}.orphan")
+        # The commands of a login shell that has exited are orphans too, but no script has started them.
+        gone, left = self.login("bash", f"mkdir left; {orphan} disown; exit")
+        wait_until(lambda: not runs(gone), "the logout")
+        self.lose()
+        self.check({**ended, "orphan": [ended_orphan]}, {"login": [login], "left": [left]})
         self.finish()
 
     def test_the_rejoin_waits_for_a_holder_that_cannot_be_killed(self):
@@ -203,6 +221,73 @@ class Crash(Fence):
     crashes = True
 
 
+class Isolation(JobTest):
+    """The victim's commands hang, so the disk cannot tell it of its fence."""
+
+    def new_node(self):
+        node = super().new_node()
+        # The commands must not fail while the test waits.
+        node.command = [word.replace("recovery=30", "recovery=600") for word in node.command]
+        return node
+
+    def check_kill_before_return(self, cut: contextlib.AbstractContextManager) -> None:
+        self.begin()
+        for name in ("daemon", "open"):
+            write(self.victim.path(name), b"", sync=True)
+        spared = {"synced": self.script(f"cp /etc/passwd synced; sync .; {READY}"),
+                  "reader": self.script(f"exec 7< lock 8< file; {READY}")}
+        ended = {"cp": self.script(f"cp /etc/passwd copy; {READY}"),
+                 "lock": self.script(f"flock -o lock sh -c '{READY}'"),
+                 "daemon": self.script(f"exec 9< daemon; flock 9; exec setsid -f sh -c '{READY}'"),
+                 "descriptor": self.script(f"exec 7>> open; {READY}")}
+        manager, sibling, server = self.script(f"echo $$; sleep 600 & echo $!; sh -c 'mkdir new; {READY}' & wait", 3)
+        ended["server"], spared["manager"] = [server], [manager, sibling]
+        with self.rejoining(), cut:
+            self.wait_for_recovery(self.other)
+            self.assertNotIn("copy", os.listdir(self.other.root))
+            wait_until(lambda: not any(map(runs, sum(ended.values(), []))), "the exits", 60)
+            self.assertNotIn("no longer a cluster member", self.victim.said())
+        self.check(ended, spared)
+        self.assertRegex(self.reasons()[ended["cp"][0]], r"^process \d+ of its job may have lost changes$")
+        self.finish()
+
+    @contextlib.contextmanager
+    def unplugged(self) -> Iterator[None]:
+        run("ip", "link", "set", self.network.wire(2), "down")
+        try:
+            yield
+        finally:
+            run("ip", "link", "set", self.network.wire(2), "up")
+
+    @contextlib.contextmanager
+    def without_disk(self, *numbers: int) -> Iterator[None]:
+        hosts = ", ".join(f"{self.network.subnet}.{number + 1}" for number in numbers)
+        run("nft", f"table inet array {{ chain input {{ type filter hook input priority 0; ip saddr {{ {hosts} }} "
+                   f"tcp dport {self.target.port} drop; }}; }}")
+        try:
+            yield
+        finally:
+            run("nft", "delete table inet array")
+
+    def test_without_disk_and_network(self):
+        self.check_kill_before_return(self.unplugged())
+
+    def test_without_disk(self):
+        self.check_kill_before_return(self.without_disk(2))
+
+    def test_an_outage_of_the_array_kills_nothing(self):
+        self.begin()
+        spared = {"cp": self.script(f"cp /etc/passwd copy; {READY}"),
+                  "lock": self.script(f"flock -o lock sh -c '{READY}'")}
+        with self.without_disk(1, 2):
+            # This message follows a command timeout, which is over twice the failure timeout.
+            wait_until(lambda: "still retrying" in self.victim.said(), "a long outage", 60)
+        run("sync", self.victim.root, timeout=120)
+        self.assertEqual(read(self.other.path("copy")), read("/etc/passwd"))
+        self.check({}, spared)
+        self.finish()
+
+
 class NewMount(JobTest):
     """The supervisor is killed too."""
 
@@ -221,6 +306,7 @@ class NewMount(JobTest):
         self.mount_again()
         self.check(ended, spared)
         self.assertIn(ended["script"][0], self.reasons())
+        self.assertIn("lost a file lock", self.reasons()[ended["holder"][0]])
         self.assertEqual(lost(self.victim), {"/": True, "/copy": False, "/file": True})
         self.victim.umount()
         self.mount_again()

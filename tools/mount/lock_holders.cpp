@@ -144,7 +144,8 @@ std::vector<Hit> find_descriptor_holders(KernelMount::DeviceNumber mount, const 
 }
 
 /// A dead mount gets no RELEASE, so nothing shows whether an heir holds a lock. Only the explicit option kills one.
-Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log) {
+Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log,
+                                 std::vector<JobProcess>& killed) {
   const bool kills_heirs = arguments.end_lock_holders && arguments.names_lock_holders;
   auto give_up = std::chrono::steady_clock::now() + kTimeToEnd;
   for (bool first = true;; first = false) {
@@ -162,6 +163,7 @@ Result<> outlast_earlier_holders(const MountArguments& arguments, const std::str
       if (kills_heirs) std::ranges::move(holders.heirs, std::back_inserter(holders.jobs));
       const JobProcesses ended = end_jobs(holders.jobs);
       log_ended(ended, arguments.directory, log);
+      std::ranges::copy(ended.members, std::back_inserter(killed));
       if (!ended.members.empty()) give_up += kTimeToDie;
     }
     std::this_thread::sleep_for(kBetweenLooks);

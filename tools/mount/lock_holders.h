@@ -42,8 +42,9 @@ std::vector<Hit> find_descriptor_holders(KernelMount::DeviceNumber mount, const 
                                          const std::map<BlockNo, std::set<std::uint32_t>>& opening_users);
 
 /// For a new mount: returns when no process may hold a lock from an earlier mount (lock_note.h) of the same device, or
-/// of this UUID if it is known. Unless lockholders=wait, it ends the holders' jobs. Fails with EBUSY and the names of
-/// those that remain after a short wait.
-Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log);
+/// of this UUID if it is known. Unless lockholders=wait, it ends the holders' jobs, and adds them to `killed`. Fails
+/// with EBUSY and the names of those that remain after a short wait.
+Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log,
+                                 std::vector<JobProcess>& killed);
 
 }  // namespace corral

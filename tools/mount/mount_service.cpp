@@ -15,7 +15,9 @@ MountService::MountService(MountArguments arguments, LogSink& log, Origin origin
     : inheritance_(std::move(origin.inheritance)),
       clustered_(std::move(origin.clustered)),
       mount_(std::move(arguments), log, std::move(origin.command_line), std::move(origin.supervisor),
-             inheritance_.get()) {}
+             inheritance_.get()) {
+  mount_.killed_at_start = std::move(origin.killed);
+}
 
 MountService::~MountService() = default;
 

@@ -26,6 +26,7 @@ class MountService {
     SupervisorLink supervisor;
     std::unique_ptr<Inheritance> inheritance;  ///< null for a new mount
     Result<bool> clustered;                    ///< for a new mount: the result of first_look.h
+    std::vector<JobProcess> killed{};          ///< for a new mount: the lock holders that mount.corral has killed
   };
   /// Makes its event loop: after any fork.
   MountService(MountArguments arguments, LogSink& log, Origin origin);

@@ -63,6 +63,7 @@ struct MountParts {
   Logger log;
   MountState state;
   SupervisorLink supervisor;
+  std::vector<JobProcess> killed_at_start;  ///< lock holders of an earlier mount that no event has named yet
   std::optional<CrashReport> crash_report;
   Result<KernelTrial> kernel_trial = KernelTrial::run();  ///< forks
   AbortGuard guard;                                       ///< forks, so it comes before all that makes threads

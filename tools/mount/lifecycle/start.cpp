@@ -32,8 +32,10 @@ Task<Result<>> stop_left_over_maps(MountParts& mount) {
 /// earlier mount may have died since.
 Task<Result<>> outlast_earlier_mounts(MountParts& mount) {
   Result<> outlasted;
-  co_await mount.helpers.run(
-      [&, volume = mount.volume_uuid()] { outlasted = outlast_earlier_holders(mount.arguments, volume, mount.log); });
+  co_await mount.helpers.run([&, volume = mount.volume_uuid()] {
+    outlasted = outlast_earlier_holders(mount.arguments, volume, mount.log, mount.killed_at_start);
+  });
+  mount.tell_killed(std::exchange(mount.killed_at_start, {}));
   co_return outlasted;
 }
 
