@@ -190,7 +190,7 @@ class Fence(JobTest):
     def test_a_script_on_a_terminal_is_ended(self):
         self.begin()
         path = os.path.join(self.folder, "script")
-        write(path, b"mkdir $$; echo $$ > $report; read -r line")
+        write(path, b"mkdir $$; echo $$ > $report; while read -r line; do :; done")
         ended = {"file": list(self.login("bash", "", path)), "-c": list(self.login("bash", "", "-c", f". {path}"))}
         orphan = """timeout 600 sh -c 'echo $$ > $report; exec sleep 600' &"""
         write(path + ".orphan", f"mkdir $$; {orphan}".encode())
