@@ -8,6 +8,7 @@
 /// All functions scan /proc, so do not call them on the event loop thread.
 #pragma once
 
+#include <set>
 #include <string>
 #include <vector>
 
@@ -26,6 +27,7 @@ std::string describe_holders(const std::vector<FileUser>& holders);
 struct LockHolders {
   std::vector<Hit> jobs;          ///< the lockers' jobs that still have their file open
   std::vector<FileUser> in_jobs;  ///< their processes that have it open
+  std::set<BlockNo> files_in_jobs;
   std::vector<Hit> heirs;
   /// Those outside the jobs that may hold a lock: the heirs, and others that must not be killed on suspicion.
   std::vector<FileUser> suspects;
@@ -40,8 +42,9 @@ std::vector<Hit> find_descriptor_holders(KernelMount::DeviceNumber mount, const 
                                          const std::map<BlockNo, std::set<std::uint32_t>>& opening_users);
 
 /// For a new mount: returns when no process may hold a lock from an earlier mount (lock_note.h) of the same device, or
-/// of this UUID if it is known. Unless lockholders=wait, it ends the holders' jobs. Fails with EBUSY and the names of
-/// those that remain after a short wait.
-Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log);
+/// of this UUID if it is known. Unless lockholders=wait, it ends the holders' jobs, and adds them to `killed`. Fails
+/// with EBUSY and the names of those that remain after a short wait.
+Result<> outlast_earlier_holders(const MountArguments& arguments, const std::string& volume, const Logger& log,
+                                 std::vector<JobProcess>& killed);
 
 }  // namespace corral

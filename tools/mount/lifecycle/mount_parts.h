@@ -53,7 +53,8 @@ struct MountParts {
   /// `about` has further fields.
   void tell_own_event(const std::string& event, const std::string& detail, nlohmann::json about = {});
   /// Kills the jobs, and reports that. Their processes become LostWriters::awaited().
-  Task<void> end_jobs(std::vector<Hit> hits);
+  Task<void> end_jobs(std::vector<Hit> hits, Certainty certainty = Certainty::known);
+  void tell_killed(const std::vector<JobProcess>& killed);
   /// Returns early if the mount ends.
   Task<void> pause(Duration time);
 
@@ -62,6 +63,7 @@ struct MountParts {
   Logger log;
   MountState state;
   SupervisorLink supervisor;
+  std::vector<JobProcess> killed_at_start;  ///< lock holders of an earlier mount that no event has named yet
   std::optional<CrashReport> crash_report;
   Result<KernelTrial> kernel_trial = KernelTrial::run();  ///< forks
   AbortGuard guard;                                       ///< forks, so it comes before all that makes threads
