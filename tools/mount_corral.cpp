@@ -34,6 +34,7 @@
 #include "tools/mount/handover/crash_report.h"
 #include "tools/mount/handover/this_program.h"
 #include "tools/mount/handover/upgrade_check.h"
+#include "tools/mount/lifecycle/single_node_crash.h"
 #include "tools/mount/lock_holders.h"
 #include "tools/mount/mount_service.h"
 #include "tools/mount/mounted_volume.h"
@@ -318,9 +319,12 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
     if (starter) starter->succeeded();
   };
   SupervisorLink supervisor(inheritance ? inheritance->descriptor("supervisor") : FileDescriptor());
-  // Only a node that rejoins can restart.
-  if (line.arguments.restarts && line.arguments.rejoin && !inheritance &&
-      line.clustered.value_or(false).value_or(false)) {
+  if (inheritance && inheritance->crash() && !inheritance->saved().connection.volume.shared) {
+    end_crashed_mount(line.arguments, std::move(inheritance), supervisor, Logger(log));
+    return finish(kFailed);
+  }
+  // An ordinary user's mount records no jobs.
+  if (line.arguments.restarts && line.arguments.rejoin && !inheritance && geteuid() == 0) {
     if (const std::optional<int> status = supervise(line.words, Logger(log), ready, supervisor)) {
       return finish(*status);
     }

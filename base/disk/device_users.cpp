@@ -16,6 +16,7 @@
 #include "base/disk/iscsi/iscsi_name.h"
 #include "base/filesystem_users.h"
 #include "base/first_line.h"
+#include "base/lock_table.h"
 #include "base/mount_table.h"
 #include "base/process_state.h"
 
@@ -85,14 +86,10 @@ std::string describe_process(const std::string& number) {
 std::vector<std::string> locking_processes(int descriptor) {
   struct stat status{};
   if (fstat(descriptor, &status) != 0) return {};
-  // Fields: number, type, kind, access, pid, major:minor:inode (hexadecimal, hexadecimal, decimal), ...
-  std::string file = fmt::format("{:02x}:{:02x}:{}", major(status.st_dev), minor(status.st_dev), status.st_ino);
   std::vector<std::string> processes;
-  std::ifstream locks("/proc/locks");
-  for (std::string line; std::getline(locks, line);) {
-    std::vector<std::string> words = words_of(line);
-    if (words.size() > 5 && words[1] == "FLOCK" && words[5] == file) processes.push_back(words[4]);
-  }
+  for (const LockEntry& lock : read_lock_table())
+    if (lock.type == "FLOCK" && lock.device == status.st_dev && lock.inode == status.st_ino)
+      processes.push_back(std::to_string(lock.process));
   return processes;
 }
 

@@ -241,12 +241,14 @@ class UsedAlone(GateTest):
         self.node_is_refused()
         self.assertIn("has exclusive access", run(tool("corral"), "status", self.bystander(), check=False).stdout)
         # A paused lock_nolock mount may resume and write at any time.
-        process.send_signal(signal.SIGSTOP)
+        server = support.mount_process_of(process.pid)
+        os.kill(server, signal.SIGSTOP)
         time.sleep(6)  # longer than the failure timeout, to show that no node acts on its silence
         self.node_is_refused()
-        process.send_signal(signal.SIGCONT)
+        os.kill(server, signal.SIGCONT)
         # A killed lock_nolock mount leaves no claim that blocks other nodes.
-        process.kill()
+        os.kill(server, signal.SIGKILL)
+        process.wait(timeout=60)
         run("umount", "--lazy", mount_point)
         one, two = self.mount_all()
         self.assertEqual(read(two.path("file")), b"synced")
@@ -256,7 +258,8 @@ class UsedAlone(GateTest):
     def test_host_died(self):
         """The mount process and its claim helper are killed together, so nothing proves that the host cannot write."""
         _, process = self.start_alone()
-        companion = next(int(pid) for pid in os.listdir("/proc") if pid.isdigit() and is_child(pid, process.pid)
+        server = support.mount_process_of(process.pid)
+        companion = next(int(pid) for pid in os.listdir("/proc") if pid.isdigit() and is_child(pid, server)
                          and first_line(f"/proc/{pid}/comm") == "corral-alone")
         for pid in (companion, process.pid):
             os.kill(pid, signal.SIGKILL)

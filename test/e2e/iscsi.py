@@ -224,7 +224,7 @@ class Iscsi(unittest.TestCase):
             file.write(bytes(1 << 20))
         os.kill(self.target.process.pid, signal.SIGSTOP)
         server.terminate()
-        threads = f"/proc/{server.pid}/task"
+        threads = f"/proc/{support.mount_process_of(server.pid)}/task"
 
         def waits_in():
             places = []
@@ -235,8 +235,7 @@ class Iscsi(unittest.TestCase):
         try:
             wait_until(lambda: "request_wait_answer" in waits_in(), "the unmounting waits for the process", 10)
         finally:
-            server.kill()
-            server.wait(timeout=60)
+            support.kill_mount(server)
             os.kill(self.target.process.pid, signal.SIGCONT)
             run("umount", "-l", self.root, check=False)
 

@@ -216,7 +216,9 @@ class Endings(MountedTest):
         wait_until(lambda: os.stat(inside).st_dev != os.stat(self.root).st_dev, "it is mounted")
         device = os.stat(inside).st_dev
         run("sh", "-c", 'echo x >"$0" && sync "$0"', f"{inside}/kept")
-        run("pkill", "-KILL", "--parent", str(process.pid))
+        server = support.mount_process_of(process.pid)
+        process.send_signal(signal.SIGSTOP)
+        run("pkill", "-KILL", "--parent", f"{process.pid},{server}")
         wait_until(lambda: set(run("ps", "-o", "s=", "--ppid", str(process.pid), check=False).stdout.split()) <= {"Z"},
                    "its companions have exited")
         process.kill()
@@ -635,4 +637,5 @@ class AnsweredByTheKernel(MountedTest):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

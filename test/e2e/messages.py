@@ -91,8 +91,8 @@ class Refusals(unittest.TestCase):
         with open(os.path.join(volume.root, "file"), "w") as file:
             os.fsync(file.fileno())
         pid = volume.server()
-        os.kill(pid, signal.SIGKILL)
-        support.wait_until(lambda: not os.path.exists(f"/proc/{pid}"), "the server to end")
+        support.kill_node(pid)
+        support.wait_until(lambda: not volume.processes(), "the server to end")
         run("umount", volume.root)
         support.wait_until(lambda: not volume.loop_devices(), "the loop device to go")
         return volume

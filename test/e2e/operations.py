@@ -339,7 +339,7 @@ class Contents(MountedTest):
 
     def crash(self):
         """Kills the server and mounts again. No periodic commit can then do the work of a sync."""
-        os.kill(self.volume.server(), signal.SIGKILL)
+        support.kill_node(self.volume.server())
         wait_until(lambda: not self.volume.processes(), "the server has exited")
         self.volume.umount()
         self.volume.mount("-o", "commit=600")

@@ -243,4 +243,5 @@ class Remount(unittest.TestCase):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

@@ -255,11 +255,12 @@ class Volume:
         # A dead mount can fail the lstat(2) of mounted().
         if self.mounted() or self.in_mount_table():
             run("umount", "-l", self.root, check=False)
-        for pid in self.processes():
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/comm") as name:
-                # The guard must survive to abort the connection.
-                if name.read() != "corral-guard\n":
-                    os.kill(pid, signal.SIGKILL)
+        # The supervisor goes first, so that it kills no jobs. The guard must survive to abort the connection.
+        for is_due in (lambda name: name == "corral-restart\n", lambda name: name != "corral-guard\n"):
+            for pid in self.processes():
+                with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"/proc/{pid}/comm") as name:
+                    if is_due(name.read()):
+                        os.kill(pid, signal.SIGKILL)
         shutil.rmtree(self.folder)
 
 

@@ -45,6 +45,8 @@ class OrdinaryUser(unittest.TestCase):
             self.as_user(self.path("mount.corral"), self.path("own.img"), self.path("mnt"))
             self.as_user("sh", "-c", f"echo {text} >> {self.path('mnt', 'file')}")
             self.assertEqual(self.as_user("stat", "-c", "%u", self.path("mnt", "file")).stdout, f"{USER}\n")
+            self.assertRegex(self.as_user(self.path("corral"), "status", self.path("mnt")).stdout,
+                             "Supervisor: +none.*mount as root")
             self.as_user("fusermount3", "-u", self.path("mnt"))
             wait_until(self.process_has_ended, "the process ends")
         run("fsck.gfs2", "-n", self.path("own.img"))

@@ -226,7 +226,8 @@ bool is_in_sight(const MountEntry& mount) {
 
 bool is_dead(const MountEntry& mount) {
   struct statfs status{};
-  return statfs(mount.directory.c_str(), &status) != 0 && errno == ENOTCONN;
+  // A request that was waiting when the connection was aborted gets ECONNABORTED (fuse_abort_conn()).
+  return statfs(mount.directory.c_str(), &status) != 0 && (errno == ENOTCONN || errno == ECONNABORTED);
 }
 
 std::optional<MountEntry> dead_mount_on(const std::string& directory) {

@@ -66,6 +66,15 @@ Result<SharedTable> create_file(const std::string& volume) {
   return SharedTable::open(std::move(file));
 }
 
+/// An OFD lock, which is independent of the flock.
+bool lock_whole(const FileDescriptor& file, short type) {
+  struct flock range{};
+  range.l_type = type;
+  while (fcntl(file.get(), F_OFD_SETLKW, &range) != 0)
+    if (errno != EINTR) return false;
+  return true;
+}
+
 /// The other records describe the handles and node IDs of a connection that has ended.
 void take_over(const SharedTable& earlier, bool has_own_processes, SharedTable& record) {
   earlier.for_each([&](const SharedTable::Key& key, SharedTable::Value value) {
@@ -96,8 +105,9 @@ Result<SharedTable> create_loss_record(const std::string& volume, const Logger& 
       if (!has_void_locks) unlink(path.c_str());
       continue;
     }
-    const FileDescriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    const FileDescriptor file(open(path.c_str(), O_RDWR | O_CLOEXEC));
     if (!file || flock(file.get(), LOCK_EX | LOCK_NB) != 0) continue;
+    if (!lock_whole(file, F_WRLCK)) log.warning("{}: cannot lock it: {}", path.native(), strerror(errno));
     if (const Result<SharedTable> earlier = copy_of(file)) {
       take_over(*earlier, path.filename().native().starts_with(name_prefix(volume)), *record);
     } else {
@@ -110,6 +120,13 @@ Result<SharedTable> create_loss_record(const std::string& volume, const Logger& 
       unlink(path.c_str());
   }
   return record;
+}
+
+FileDescriptor reserve_loss_record(int descriptor, const Logger& log) {
+  FileDescriptor file(open(fmt::format("/proc/self/fd/{}", descriptor).c_str(), O_RDWR | O_CLOEXEC));
+  if (file && lock_whole(file, F_RDLCK)) return file;
+  log.warning("a crash will kill no jobs before the next mount: opening the record of losses: {}", strerror(errno));
+  return FileDescriptor();
 }
 
 /// The link in /proc does not show the name that an O_TMPFILE was given.

@@ -104,9 +104,10 @@ void MountConsole::complete_status(nlohmann::json& status) const {
   status["options"] = describe_options(parts_.arguments);
   status["supervised"] = parts_.is_supervised;
   if (!parts_.is_supervised && parts_.arguments.restarts && parts_.arguments.rejoin)
-    status["supervisor_missing"] = parts_.front->is_clustered()
+    status["supervisor_missing"] = geteuid() == 0
                                        ? "it was upgraded in place or could not fork; unmount and mount it to get one"
-                                       : "only a cluster node has one; mount a cluster volume as root to get it";
+                                       : "an ordinary user's mount has none; mount as root to get one";
+  status["restarts_after_crash"] = parts_.is_supervised && parts_.front->is_clustered();
   status["damage"] = summarize_damage(scrub_->damage());
 }
 

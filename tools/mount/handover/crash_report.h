@@ -1,5 +1,5 @@
 /// What the mount process does when it crashes. It records a backtrace, and then dies without a core dump. A supervised
-/// process leaves the backtrace in shared memory, for its successor to report. Any other one logs it.
+/// cluster node leaves the backtrace in shared memory, for its successor to report. Any other process logs it.
 #pragma once
 
 #include <string>

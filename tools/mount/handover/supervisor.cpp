@@ -128,8 +128,9 @@ class Supervisor {
     recv(socket_.get(), line.data(), line.size(), 0);
     if (KernelMount::DeviceNumber mount; kind == "mounted" && words >> mount.major >> mount.minor) guard_->watch(mount);
     if (kind == "keep") kept_ = std::exchange(arriving_, {});
-    if (kind == "ending") kept_.clear();
-    if (kind == "keep" || kind == "ending") takeover_due_.reset();
+    if (kind == "ending" || kind == "abort") kept_.clear();
+    if (kind == "abort") guard_->abort();
+    if (kind == "keep" || kept_.empty()) takeover_due_.reset();
     if (kind == "serving") serving_since_ = SteadyClock::now();
     if (kind == "serving" && on_serving_) std::exchange(on_serving_, nullptr)();
     return true;
@@ -234,6 +235,10 @@ void SupervisorLink::serving() const {
 
 void SupervisorLink::ending() const {
   send_line(socket_.get(), "ending");
+}
+
+void SupervisorLink::abort() const {
+  send_line(socket_.get(), "abort");
 }
 
 std::optional<int> supervise(const std::vector<std::string>& arguments, const Logger& log,

@@ -43,6 +43,8 @@ class SupervisorLink {
   void serving() const;
   /// The mount ends, so the supervisor closes the connection.
   void ending() const;
+  /// The supervisor aborts the connection, as if it had died, and starts no further successor.
+  void abort() const;
 
  private:
   FileDescriptor socket_;

@@ -6,12 +6,13 @@
 #include <sys/mount.h>
 #include <sys/sysmacros.h>
 
-#include "base/host_names.h"
 #include "base/mount_table.h"
 #include "base/ondisk/field_table.h"
 #include "tools/mount/connection_files.h"
 #include "tools/mount/front_settings.h"
+#include "tools/mount/loss_files.h"
 #include "tools/mount/loss_report.h"
+#include "tools/mount/own_event.h"
 #include "tools/mount/remount_watch.h"
 #include "tools/mount/volume_options.h"
 
@@ -262,6 +263,12 @@ void MountParts::update_supervisor() {
     return supervisor.ending();
   }
   NamedDescriptors descriptors = lasting_descriptors();
+  FileDescriptor record;
+  if (!restarts()) {
+    // The next mount needs the device and the control socket's name.
+    record = reserve_loss_record(descriptors["losses"], log);
+    descriptors = {{"fuse", descriptors["fuse"]}, {"sync", descriptors["sync"]}, {"losses", record.get()}};
+  }
   descriptors["state"] = stored->get();
   descriptors["options"] = stored_options->get();
   descriptors["program"] = program.get();
@@ -270,11 +277,7 @@ void MountParts::update_supervisor() {
 }
 
 void MountParts::tell_own_event(const std::string& event, const std::string& detail, nlohmann::json about) {
-  const std::string name = arguments.node.name.empty() ? host_name().value_or("") : arguments.node.name;
-  about.update({{"event", event}, {"node", name}, {"by", name}, {"detail", detail}});
-  const std::string text = about.dump(-1, ' ', true, nlohmann::json::error_handler_t::replace);
-  log.info("event {}", text);
-  console.tell_event(event, text);
+  console.tell_event(event, log_own_event(arguments, log, event, detail, std::move(about)));
 }
 
 Task<void> MountParts::end_jobs(std::vector<Hit> hits) {

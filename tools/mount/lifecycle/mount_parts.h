@@ -27,6 +27,8 @@ struct MountParts {
              SupervisorLink the_supervisor, Inheritance* inheritance);
 
   bool is_clustered() const { return facts.shared; }
+  /// A successor continues the mount after a crash. A single-node mount's only ends it (single_node_crash.h).
+  bool restarts() const { return supervisor && is_clustered(); }
   /// A signal has started an unmount. That is no phase, because the kernel may refuse it.
   bool is_leaving() const { return leaving.running() != 0; }
   std::string volume_uuid() const;

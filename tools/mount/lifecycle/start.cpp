@@ -55,13 +55,15 @@ Task<void> report_earlier_losses(MountParts& mount) {
 Task<Result<int>> open_front(MountParts& mount) {
   std::optional<RequestsInFlight> in_flight;
   std::optional<SharedTable> ledger;
-  if (mount.supervisor) {
+  if (mount.restarts()) {
     CO_TRY(in_flight, RequestsInFlight::create());
     CO_TRY(ledger, SharedTable::create("corral-ledger"));
     CO_TRY(CrashReport report, CrashReport::create());
     mount.crash_report.emplace(std::move(report)).start_recording();
   }
-  CO_TRY(SharedTable losses, create_loss_record(mount.volume_uuid(), mount.log));
+  Result<SharedTable> record = fail(ENOENT);
+  co_await mount.helpers.run([&, volume = mount.volume_uuid()] { record = create_loss_record(volume, mount.log); });
+  CO_TRY(SharedTable losses, std::move(record));
   Result<FileDescriptor> opened = fail(ENODEV);
   co_await mount.helpers.run([&] { opened = mount.kernel_mount.open_channel(mount.mount_request()); });
   CO_TRY(FileDescriptor channel, std::move(opened));

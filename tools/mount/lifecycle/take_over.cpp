@@ -1,6 +1,5 @@
 #include "tools/mount/lifecycle/take_over.h"
 
-#include <cstring>
 #include <system_error>
 #include <thread>
 
@@ -8,6 +7,7 @@
 
 #include "dlm/cluster/program_version.h"
 #include "tools/mount/lifecycle/signals.h"
+#include "tools/mount/own_event.h"
 
 namespace corral {
 
@@ -34,7 +34,7 @@ Result<> adopt_connection(MountParts& mount, Inheritance& inheritance) {
   TRY_VOID(mount.sync_device.inherit(inheritance.descriptor("sync"), mount.volume));
   std::optional<RequestsInFlight> in_flight;
   std::optional<SharedTable> ledger;
-  if (mount.supervisor) {
+  if (mount.restarts()) {
     TRY(in_flight, RequestsInFlight::open(inheritance.descriptor("requests")));
     TRY(ledger, SharedTable::open(inheritance.descriptor("ledger")));
     TRY(CrashReport report, CrashReport::open(inheritance.descriptor("crash")));
@@ -129,7 +129,7 @@ Result<> restart(MountParts& mount, Inheritance& inheritance) {
   const std::shared_ptr<const FuseDevice> fuse = mount.fuse_device.lock();
   fuse->in_flight()->resend_or_fail(*fuse);
   TRY_VOID(mount.front->connection().start());
-  const std::string death = fmt::format("the mount process has died of signal {} ({})", signal, strsignal(signal));
+  const std::string death = describe_crash(signal);
   mount.tell_own_event("crashed", backtrace.empty() ? death
                                                     : fmt::format("{}; backtrace in {}: {}", death,
                                                                   cluster::program_version("mount.corral"), backtrace));

@@ -1,0 +1,29 @@
+#include "base/lock_table.h"
+
+#include <fstream>
+#include <sstream>
+
+#include <sys/sysmacros.h>
+
+namespace corral {
+
+/// A line is "1: FLOCK  ADVISORY  WRITE 4711 fd:01:1234 0 EOF". A waiter has "->" before the type (proc_locks(5)).
+std::vector<LockEntry> read_lock_table() {
+  std::vector<LockEntry> locks;
+  std::ifstream table("/proc/locks");
+  for (std::string line; std::getline(table, line);) {
+    std::istringstream fields(line);
+    LockEntry lock;
+    std::string skipped;
+    unsigned major = 0;
+    unsigned minor = 0;
+    char colon = 0;
+    fields >> skipped >> lock.type >> skipped >> skipped >> lock.process;
+    fields >> std::hex >> major >> colon >> minor >> colon >> std::dec >> lock.inode;
+    lock.device = makedev(major, minor);
+    if (fields && lock.type != "->") locks.push_back(std::move(lock));
+  }
+  return locks;
+}
+
+}  // namespace corral
