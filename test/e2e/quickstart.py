@@ -41,7 +41,14 @@ class QuickstartTest(unittest.TestCase):
             self.assertNotIn(self.lab, mounts.read())
 
     def test_to_its_end(self):
-        told = self.demo("--nodes", "2").stdout
+        """A mount namespace that is created meanwhile, as for a container, must not keep the nodes mounted."""
+        with subprocess.Popen(self.command("--nodes", "2"), stdout=subprocess.PIPE, text=True) as demo:
+            told = ""
+            while "One filesystem" not in told and (line := demo.stdout.readline()):
+                told += line
+            with subprocess.Popen(["unshare", "--mount", "--propagation", "private", "cat"], stdin=subprocess.PIPE):
+                told += demo.stdout.read()
+        self.assertEqual(demo.returncode, 0, told)
         self.assertIn("Both find nothing wrong.", told)
         self.assertIn("my-vm2 comes back", told)
         self.assertIn("for 2 nodes: 3 commands, no reboot", told)

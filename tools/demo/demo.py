@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 
-from lab import Lab, LabError, wait_until
+from lab import Lab, LabError, hide_mounts, wait_until
 from teller import Teller
 from work import Writer, torn_lines
 
@@ -218,6 +218,8 @@ def keep_logs(lab, log):
 def tell_story(arguments):
     lab = Lab(arguments.folder, os.path.abspath(arguments.tools),
               [f"my-vm{number}" for number in range(1, arguments.nodes + 1)])
+    if not arguments.keep:
+        hide_mounts()
     lab.make_folder()
     tell = Teller(arguments.log)
     story = Story(lab, tell)

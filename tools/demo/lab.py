@@ -8,6 +8,7 @@ made is first noted in the folder (lab.json), so that another process can take i
 """
 
 import contextlib
+import ctypes
 import json
 import os
 import shutil
@@ -49,6 +50,15 @@ def mount_points():
         return {line.split()[4] for line in mounts}
 
 
+def hide_mounts() -> None:
+    """Moves this process to a mount namespace of its own. Any namespace that the machine creates would otherwise copy
+    the nodes' mounts, and a private copy keeps a node mounted after its umount. Call this before any thread starts."""
+    clone_newns = 0x20000
+    if ctypes.CDLL(None, use_errno=True).unshare(clone_newns) != 0:
+        raise LabError(f"cannot create a mount namespace: {os.strerror(ctypes.get_errno())}")
+    run("mount", "--make-rslave", "/")
+
+
 class Host:
     """One machine of the lab, as far as a kernel can pretend it."""
 
@@ -61,7 +71,7 @@ class Host:
         self.log = os.path.join(self.folder, "mount.log")
 
     def inside(self):
-        """What runs a program on the host. Its mounts are seen on the whole machine."""
+        """What runs a program on the host. All hosts share one mount namespace."""
         return ["nsenter", f"--net=/run/netns/{self.lab.space(self.name)}", f"--uts={self.name_file}", "--"]
 
     def environment(self):
