@@ -155,7 +155,7 @@ class Remount(unittest.TestCase):
         self.volume.mount(device=device)
         with open(os.path.join(self.root, "file"), "wb", buffering=0) as file:
             os.fsync(file.fileno())
-            user = subprocess.Popen(["sleep", "600"], stdout=file)
+        user = subprocess.Popen(["sleep", "600"], cwd=self.root)
         self.addCleanup(user.wait)
         self.addCleanup(user.kill)
         self.kill()

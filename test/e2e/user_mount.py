@@ -20,12 +20,13 @@ class OrdinaryUser(unittest.TestCase):
         self.addCleanup(shutil.rmtree, self.directory)
         self.addCleanup(run, "umount", "--lazy", self.path("mnt"), check=False)
         os.mkdir(self.path("mnt"))
+        os.mkdir(self.path("run"))
         # The user may not be able to search the build directory.
         for name in ("corral", "mkfs.corral", "mount.corral"):
             shutil.copy(tool(name), self.path(name))
         with open(self.path("own.img"), "wb") as image:
             image.truncate(256 << 20)
-        for name in (".", "mnt", "own.img"):
+        for name in (".", "mnt", "run", "own.img"):
             os.chown(self.path(name), USER, USER)
 
     def path(self, *names):
@@ -33,7 +34,7 @@ class OrdinaryUser(unittest.TestCase):
 
     def as_user(self, *command, **how):
         return run("setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups", *command, cwd="/",
-                   env={"PATH": "/usr/bin:/bin", "XDG_RUNTIME_DIR": self.directory}, **how)
+                   env={"PATH": "/usr/bin:/bin", "XDG_RUNTIME_DIR": self.path("run")}, **how)
 
     def process_has_ended(self):
         """The mount process finishes writing after fusermount3 has returned, and keeps the file locked until then."""
