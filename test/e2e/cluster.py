@@ -83,6 +83,18 @@ class Node:
         wait_until(lambda: all(b") T " in read(f"{threads}/{thread}/stat") for thread in os.listdir(threads)),
                    f"{self.name} stops")
 
+    @contextlib.contextmanager
+    def holding_the_rejoin(self):
+        """With a hold, as the CSI driver places it (tools/control/mount_holds.h)."""
+        device = os.stat(self.root).st_dev
+        hold = f"/run/corral/holds/{os.major(device)}:{os.minor(device)}.rejoin"
+        os.makedirs(os.path.dirname(hold), exist_ok=True)
+        write(hold, b"a test\n")
+        try:
+            yield
+        finally:
+            os.unlink(hold)
+
     def end(self):
         """Kills the supervisor and the mount process, as a power failure would."""
         support.kill_mount(self.process)

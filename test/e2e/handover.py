@@ -471,22 +471,17 @@ class CrashRules(ClusterTest):
         self.umount_all()
 
     def test_a_second_crash_does_not_revive_a_file(self):
-        self.options += ("onloss=wait", "lockholders=wait", "lostwriters=keep")
+        self.options += ("onloss=wait",)
         one, _, _ = self.mount_all()
-        for name in ("mapped", "lock"):
-            write(one.path(name), bytes(1 << 20), sync=True)
-        # This lock delays the rejoin.
-        holder = User(self, one.path("lock"))
-        holder.answer()
-        self.assertEqual(holder.ask("flock exclusive"), "ok")
+        write(one.path("mapped"), bytes(1 << 20), sync=True)
         server = process_of(one.root)
         mapped = os.open(one.path("mapped"), os.O_RDWR | os.O_DIRECT)
-        with mmap.mmap(mapped, 4096) as memory:
-            memory[0] = 1
-            os.kill(server, signal.SIGKILL)
-            wait_until(lambda: "or exited: " in one.said(), "the successor waits for the lock holder", 60)
-        os.kill(int(run("pgrep", "-n", "-x", "-P", str(one.process.pid), "mount.corral").stdout), signal.SIGKILL)
-        holder.process.kill()
+        with one.holding_the_rejoin():
+            with mmap.mmap(mapped, 4096) as memory:
+                memory[0] = 1
+                os.kill(server, signal.SIGKILL)
+                wait_until(lambda: "the rejoin is held" in one.said(), "the successor waits", 60)
+            os.kill(int(run("pgrep", "-n", "-x", "-P", str(one.process.pid), "mount.corral").stdout), signal.SIGKILL)
         wait_until(lambda: works(one.root), "the mount is back", 90)
         self.check_stays_lost(one, mapped)
 

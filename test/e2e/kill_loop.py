@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Five nodes on one LUN under mixed load (kill_loop_user.py), of which every few seconds something fails at random. Judges:
 nothing that was synced is lost, no byte is wrong, nothing waits longer than recovery explains, every node comes back by
-itself, the file locks of a recovered node are free within a second, and the volume is sound, for fsck.gfs2, fsck.corral and the kernel's GFS2.
+itself, a node kills its users at most once for each incarnation that it loses, the file locks of a recovered node are
+free within a second, and the volume is sound, for fsck.gfs2, fsck.corral and the kernel's GFS2.
 
   CORRAL_KILL_SECONDS  how long (default 600)
   CORRAL_SEED          what fails when (default: at random; it is printed)
@@ -13,6 +14,7 @@ import contextlib
 import json
 import os
 import random
+import re
 import shutil
 import signal
 import subprocess
@@ -21,7 +23,6 @@ import threading
 import time
 
 import cluster
-import kill_loop_user
 import support
 from impairments import SlowTarget, at_random, dropping
 from iscsi import TARGET
@@ -35,6 +36,8 @@ DISK_RECOVERY_SECONDS = 30
 LONGEST_CALL_SECONDS = DISK_RECOVERY_SECONDS + 60
 # From the mending of all failures to every node's having got further.
 RETURN_SECONDS = 120
+# An incarnation that was lost before a read ended is known of as lost by then.
+LOSS_KNOWN_SECONDS = 30
 ROUNDS_PER_CHECK = 12
 # Failures that strike all nodes.
 OF_THE_DISK = {"target", "protect"}
@@ -63,7 +66,8 @@ class LockProbe(threading.Thread):
         """The process prints the time when it has the lock, and keeps it."""
         program = ("import fcntl, sys, time; file = open(sys.argv[1]); fcntl.flock(file, fcntl.LOCK_EX);"
                    "print(time.monotonic(), flush=True); time.sleep(3600)")
-        return subprocess.Popen([sys.executable, "-c", program, path], stdout=subprocess.PIPE, text=True)
+        return subprocess.Popen([sys.executable, "-c", program, path], stdout=subprocess.PIPE, text=True,
+                                start_new_session=True)
 
     def recoveries(self):
         return sum(node.said().count(self.line) for node in self.nodes)
@@ -72,7 +76,7 @@ class LockProbe(threading.Thread):
         while self.recoveries() == self.seen and not self.mended.wait(0.05):
             pass
         recovered = time.monotonic() if self.recoveries() > self.seen else None
-        # A fenced node does not rejoin while the holder lives.
+        # It still runs if its node was not fenced.
         self.holder.kill()
         granted = self.waiter.stdout.readline()
         if recovered is not None and granted:
@@ -113,7 +117,10 @@ class KillLoop(cluster.ClusterTest):
         self.longest_call = 0
         self.lock_waits = []  # seconds after a recovery
         self.users = []
+        self.users_killed = collections.Counter()
+        self.mounts_broken = collections.Counter()  # killed, crashed, or unmounted with an error
         self.watching = threading.Event()
+        self.watcher = threading.Thread(target=self.watch, daemon=True)
         self.addCleanup(self.end_users)
         self.began = time.monotonic()
 
@@ -128,31 +135,42 @@ class KillLoop(cluster.ClusterTest):
 
     def new_node(self):
         number = len(self.nodes) + 1
-        # The subject is what users see that outlive a loss.
-        return self.keep(cluster.Node(self.folder, number, self.url(f"node-{number}"), "port=7007,lostwriters=keep,lockholders=wait",
+        return self.keep(cluster.Node(self.folder, number, self.url(f"node-{number}"), "port=7007",
                                       self.network.inside(number)))
 
     def say(self, text):
         now = time.monotonic()
         print(f"{now:.1f}, after {now - self.began:.1f} s: {text}", flush=True)
 
+    def start_user(self, number):
+        """In a session of its own, as a service is."""
+        for kind in KINDS:
+            self.board.began(number, kind, 0)
+        return subprocess.Popen([sys.executable, os.path.join(HERE, "kill_loop_user.py"), str(number),
+                                 self.nodes[number].root, os.path.join(self.folder, "board"), self.notes, self.seed],
+                                start_new_session=True)
+
     def start_users(self):
         os.mkdir(self.nodes[0].path("work"))
-        for number, node in enumerate(self.nodes):
-            self.users.append(subprocess.Popen(
-                [sys.executable, os.path.join(HERE, "kill_loop_user.py"), str(number), node.root,
-                 os.path.join(self.folder, "board"), self.notes, self.seed]))
-        threading.Thread(target=self.watch, daemon=True).start()
+        run("sync", self.nodes[0].root)
+        self.users = [self.start_user(number) for number in range(NODES)]
+        self.watcher.start()
 
     def end_users(self):
         self.watching.set()
+        if self.watcher.is_alive():
+            self.watcher.join()
         for user in self.users:
-            if user.poll() is None:
-                user.kill()
+            user.kill()
+        self.users = []
 
     def watch(self):
-        """Tells the users which nodes have lost a life, and looks how long calls take."""
+        """Restarts killed users, tells them which nodes have lost an incarnation, and looks how long calls take."""
         while not self.watching.wait(0.2):
+            for number, user in enumerate(self.users):
+                if user.poll() == -signal.SIGKILL:
+                    self.users_killed[number] += 1
+                    self.users[number] = self.start_user(number)
             for number, node in enumerate(self.nodes):
                 self.board.losses(number, node.said().count("no longer a cluster member"))
             now = time.monotonic()
@@ -166,6 +184,7 @@ class KillLoop(cluster.ClusterTest):
 
     def fail_kill(self, number, seconds):
         node = self.nodes[number]
+        self.mounts_broken[number] += 1
         node.kill()
         time.sleep(seconds)
         self.start_node(node)
@@ -173,11 +192,13 @@ class KillLoop(cluster.ClusterTest):
     def fail_crash(self, number, seconds):
         """Unlike SIGKILL, these signals would dump core. The users share files meanwhile."""
         node = self.nodes[number]
-        crashed = node.pid
+        crashed, before = node.pid, len(node.said())
+        self.mounts_broken[number] += 1
         os.kill(crashed, self.random.choice((signal.SIGABRT, signal.SIGSEGV)))
+        wait_until(lambda: re.search("has died of signal .*; backtrace in", node.said()[before:]), "a successor",
+                   LONGEST_CALL_SECONDS)
         wait_until(lambda: not os.path.exists(f"/proc/{crashed}"), "the exit", LONGEST_CALL_SECONDS)
-        cluster.assert_logged(f"mount.corral[{crashed}]: the mount process has died of signal", node)
-        self.fail_kill(number, seconds)
+        time.sleep(seconds)
 
     def start_node(self, node):
         """As often as it takes: a mount is refused where another node is cut off from it."""
@@ -271,6 +292,7 @@ class KillLoop(cluster.ClusterTest):
         said = node.said()[before:]
         may_withdraw = self.failing & OF_THE_DISK and "the filesystem had withdrawn" in said
         self.assertTrue(node.process.returncode == 0 or may_withdraw, said[-3000:])
+        self.mounts_broken[number] += node.process.returncode != 0
         time.sleep(seconds)
         self.start_node(node)
         self.board.rest(number, 0)
@@ -285,12 +307,22 @@ class KillLoop(cluster.ClusterTest):
         with open(self.notes) as file:
             notes = [json.loads(line) for line in file]
         wrong = [note for note in notes if note["what"] == "wrong"]
+        wrong += [note for note in self.unexplained(notes) if time.monotonic() > note["at"] + LOSS_KNOWN_SECONDS]
         self.assertEqual(wrong, [])
         if self.longest_call > LONGEST_CALL_SECONDS:
             self.fail(f"a call took {self.longest_call:.0f} s\n{self.state()}")
         for number, user in enumerate(self.users):
-            self.assertIsNone(user.poll(), f"the users of node {number} have ended")
-        return [note for note in notes if note["what"] == "long"]
+            self.assertIn(user.poll(), (None, -signal.SIGKILL), f"the users of node {number} have ended")
+        return notes
+
+    def unexplained(self, notes):
+        """The stale reads on nodes that have lost no incarnation since."""
+        return [note for note in notes if note["what"] == "stale" and self.board.losses(note["node"]) == note["losses"]]
+
+    def check_kills(self):
+        for number, node in enumerate(self.nodes):
+            self.assertLessEqual(self.users_killed[number], self.board.losses(number) + self.mounts_broken[number],
+                                 node.said()[-3000:])
 
     def calls_under_way(self):
         now = time.monotonic()
@@ -328,7 +360,7 @@ class KillLoop(cluster.ClusterTest):
         for number in numbers:
             for kind in KINDS:
                 wait_until(lambda: self.check_notes() is not None and self.board.resting(number, kind),
-                           f"node {number}'s {kind} rests", LONGEST_CALL_SECONDS + kill_loop_user.LOSS_KNOWN_SECONDS)
+                           f"node {number}'s {kind} rests", LONGEST_CALL_SECONDS)
 
     def check_volume(self):
         """Unmounts everywhere."""
@@ -428,20 +460,20 @@ class KillLoop(cluster.ClusterTest):
                 self.mount_again()
                 self.say("unmounted everywhere, and sound")
         self.wait_until_all_are_in()
-        long = self.check_notes()
+        wait_until(lambda: not self.unexplained(self.check_notes()), "stale reads are explained", 2 * LOSS_KNOWN_SECONDS)
         for number in range(NODES):
             self.board.end(number, 1)
-        for user in self.users:
-            user.wait(timeout=LONGEST_CALL_SECONDS)
-        self.watching.set()
-        self.users.clear()
-        self.check_notes()
+        wait_until(lambda: all(user.poll() == 0 for user in self.users), "the users end", LONGEST_CALL_SECONDS)
+        self.end_users()
+        notes = self.check_notes()
+        self.assertEqual(self.unexplained(notes), [])
+        self.check_kills()
         listed = run(sys.executable, os.path.join(HERE, "..", "interop", "tree.py"), "list", self.nodes[0].root).stdout
         cluster.together(cluster.Node.umount, self.nodes)
         run("fsck.gfs2", "-n", self.image)
         run(tool("fsck.corral"), "-n", self.image)
         self.check_with_kernel(listed)
-        self.tell_figures(rounds, checks + 1, long)
+        self.tell_figures(rounds, checks + 1, [note for note in notes if note["what"] == "long"])
 
     def tell_figures(self, rounds, checks, long):
         said = [node.said() for node in self.nodes]
@@ -450,7 +482,7 @@ class KillLoop(cluster.ClusterTest):
         print(f"recoveries: {sum(text.count('recovered node') for text in said)}, lives lost: "
               f"{sum(text.count('no longer a cluster member') for text in said)}, rejoined: "
               f"{sum(text.count('rejoined the cluster') for text in said)}, mounts refused and tried again: "
-              f"{self.starts_refused}")
+              f"{self.starts_refused}, users killed: {self.users_killed.total()}")
         for name, of_failed in (("a node that failed, or while the disk was away", True), ("another node", False)):
             took = [note for note in long if self.was_disturbed(note) == of_failed]
             longest = max(took, key=lambda note: note["took"], default=None)

@@ -2,7 +2,10 @@
 """A host's users in the kill loop: kill_loop_user.py NODE ROOT BOARD NOTES SEED. Works on the mount at ROOT in several
 ways at the same time, through whatever errors the node's deaths give, and looks after each of them whether what was
 synced is there and nothing else is. BOARD is the file by which it and the loop tell each other of what they do (Board),
-NOTES where it writes what must not be, and calls that took long. Ends when the board says so, after a last look."""
+NOTES where it writes what must not be, and calls that took long. Ends when the board says so, after a last look.
+
+A node kills its users when it loses an incarnation, and the loop starts them again. All that a check needs is therefore
+stored outside the process, before the call that it describes."""
 
 import contextlib
 import errno
@@ -29,14 +32,12 @@ BLOCK = 4096
 RECORD = 128
 # Calls that took so long are noted.
 LONG_SECONDS = 3
-# A life that was lost before a read ended is known of as lost by then.
-LOSS_KNOWN_SECONDS = 30
 
 
 class Board:
     """Memory that the loop and all users share; each number has one writer. By node: whether it is to rest, to end, and
     how many lives it has lost; by kind of work: whether it rests, when its present call began (0: none), how many steps
-    were done, and up to where it is synced."""
+    were done, up to where it is synced, and what it has tried last."""
 
     NODE_NUMBERS, KIND_NUMBERS = 4, 5
     PER_NODE = NODE_NUMBERS + KIND_NUMBERS * len(KINDS)
@@ -81,11 +82,15 @@ class Board:
     def synced(self, node, kind, value=None):
         return self._of_kind(node, kind, 3, value)
 
+    def tried(self, node, kind, value=None):
+        return self._of_kind(node, kind, 4, value)
+
 
 class Notes:
     """Lines of JSON, appended to a file of this host."""
 
     def __init__(self, path):
+        self.path = path
         self.file = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
 
     def write(self, **what):
@@ -168,7 +173,7 @@ class Work:
     def __init__(self, user):
         self.user = user
         self.node = user.node
-        self.random = random.Random(f"{user.seed} {user.node} {self.kind}")
+        self.random = random.Random(f"{user.seed} {user.node} {self.kind} {user.board.steps(user.node, self.kind)}")
         self.folder = None
         self.descriptors = []
 
@@ -202,6 +207,14 @@ class Work:
     def synced(self, value=None):
         return int(self.user.board.synced(self.node, self.kind, value))
 
+    @property
+    def tried(self):
+        return int(self.user.board.tried(self.node, self.kind))
+
+    @tried.setter
+    def tried(self, value):
+        self.user.board.tried(self.node, self.kind, value)
+
     def found(self, what, first, last):
         """`what` must lie between what was synced and what was tried last."""
         if not first <= what <= last:
@@ -226,7 +239,6 @@ class Append(Work):
 
     def __init__(self, user):
         super().__init__(user)
-        self.next = 0
         self.name = "log-of-all" if self.shared else f"log-{self.node}"
 
     def open(self):
@@ -235,19 +247,19 @@ class Append(Work):
         if numbers != list(range(len(numbers))):
             wrong = next(place for place, number in enumerate(numbers) if place != number)
             raise Wrong(f"{self.name}: record {wrong} of node {self.node} is {numbers[wrong]}")
-        self.found(len(numbers), self.synced(), self.next)
-        self.next = len(numbers)
+        self.found(len(numbers), self.synced(), self.tried)
+        self.tried = len(numbers)
         # What survived stays from now on.
         self.sync()
 
     def sync(self):
         os.fsync(self.file)
-        self.synced(self.next)
+        self.synced(self.tried)
 
     def step(self):
         for _ in range(self.random.randint(1, 5)):
-            self.next += 1
-            written = os.write(self.file, record(self.node, self.next - 1))
+            self.tried += 1
+            written = os.write(self.file, record(self.node, self.tried - 1))
             if written != RECORD:
                 raise Wrong(f"{self.name}: {written} bytes of a record were written")
         self.sync()
@@ -265,7 +277,6 @@ class Replace(Work):
 
     def __init__(self, user):
         super().__init__(user)
-        self.version = 0
         self.name = f"replaced-{self.node}"
 
     def open(self):
@@ -275,16 +286,16 @@ class Replace(Work):
             versions = [0]
         if len(set(versions)) != 1:
             raise Wrong(f"{self.name} has blocks of versions {sorted(set(versions))}")
-        self.found(versions[0], self.synced(), self.version)
-        self.version = versions[0]
+        self.found(versions[0], self.synced(), self.tried)
+        self.tried = versions[0]
         os.fsync(self.folder)
-        self.synced(self.version)
+        self.synced(self.tried)
 
     def step(self):
-        self.version += 1
+        self.tried += 1
         new = f"{self.name}.new"
         file = self.open_file(new, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
-        data = contents(self.name, self.version, self.random.randint(1, 40))
+        data = contents(self.name, self.tried, self.random.randint(1, 40))
         done = 0
         while done < len(data):
             done += os.write(file, data[done:])
@@ -292,7 +303,7 @@ class Replace(Work):
         self.close_file(file)
         os.rename(new, self.name, src_dir_fd=self.folder, dst_dir_fd=self.folder)
         os.fsync(self.folder)
-        self.synced(self.version)
+        self.synced(self.tried)
 
 
 class InPlace(Work):
@@ -303,22 +314,21 @@ class InPlace(Work):
 
     def __init__(self, user):
         super().__init__(user)
-        self.version = 0
         self.name = f"rewritten-{self.node}"
 
     def open(self):
         self.file = self.open_file(self.name, os.O_RDWR | os.O_CREAT)
         versions = versions_of(self.name, read_all(self.file)) or [0]
-        self.found(min(versions), self.synced(), self.version)
-        self.found(max(versions), self.synced(), self.version)
+        self.found(min(versions), self.synced(), self.tried)
+        self.found(max(versions), self.synced(), self.tried)
         os.fsync(self.file)
 
     def step(self):
-        self.version += 1
-        if os.pwrite(self.file, contents(self.name, self.version, self.BLOCKS), 0) != self.BLOCKS * BLOCK:
+        self.tried += 1
+        if os.pwrite(self.file, contents(self.name, self.tried, self.BLOCKS), 0) != self.BLOCKS * BLOCK:
             raise Wrong(f"{self.name}: only a part was written")
         os.fsync(self.file)
-        self.synced(self.version)
+        self.synced(self.tried)
 
 
 class Names(Work):
@@ -331,8 +341,21 @@ class Names(Work):
     def __init__(self, user):
         super().__init__(user)
         self.prefix = self.prefix_of(self.node)
-        self.next = 0
-        self.states = [{}]  # name to contents: as synced last, then after each operation since
+        self.stored = f"{user.notes.path}.names-{self.node}"
+
+    @property
+    def states(self):
+        """Name to contents: as synced last, then after each operation since."""
+        if not os.path.exists(self.stored):
+            return [{}]
+        with open(self.stored) as file:
+            return json.load(file)
+
+    @states.setter
+    def states(self, states):
+        with open(f"{self.stored}.new", "w") as file:
+            json.dump(states, file)
+        os.rename(f"{self.stored}.new", self.stored)
 
     def open(self):
         with contextlib.suppress(FileExistsError):
@@ -363,8 +386,8 @@ class Names(Work):
         old = self.random.choice(sorted(state)) if state else None
         what = self.random.choice(("make", "make", "rename", "over", "unlink")) if old else "make"
         if what == "make" and len(state) < 40:
-            name = f"{self.prefix}{self.next}"
-            self.next += 1
+            name = f"{self.prefix}{self.tried}"
+            self.tried += 1
             self.states += [{**state, name: ""}, {**state, name: name}]
             file = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o644, dir_fd=self.names)
             self.descriptors.append(file)
@@ -375,12 +398,12 @@ class Names(Work):
             return
         held = state.pop(old)
         if what in ("rename", "over"):
-            new = self.random.choice(sorted(state)) if what == "over" and state else f"{self.prefix}{self.next}"
-            self.next += 1
-            self.states.append({**state, new: held})
+            new = self.random.choice(sorted(state)) if what == "over" and state else f"{self.prefix}{self.tried}"
+            self.tried += 1
+            self.states += [{**state, new: held}]
             os.rename(old, new, src_dir_fd=self.names, dst_dir_fd=self.names)
         else:
-            self.states.append(state)
+            self.states += [state]
             os.unlink(old, dir_fd=self.names)
 
 
@@ -388,10 +411,6 @@ class Count(Work):
     """A counter of all nodes in a file, changed under a lock."""
 
     kind = "count"
-
-    def __init__(self, user):
-        super().__init__(user)
-        self.in_doubt = False
 
     def open(self):
         self.file = self.open_file("counter", os.O_RDWR | os.O_CREAT)
@@ -411,7 +430,7 @@ class Count(Work):
             fcntl.lockf(self.file, fcntl.LOCK_EX)
         numbers = self.read()
         own = numbers[self.node]
-        self.found(own, self.synced(), self.synced() + (1 if self.in_doubt else 0))
+        self.found(own, self.synced(), max(self.synced(), self.tried))
         if not locked:
             fcntl.lockf(self.file, fcntl.LOCK_UN)
         self.synced(own)
@@ -420,13 +439,12 @@ class Count(Work):
     def step(self):
         fcntl.lockf(self.file, fcntl.LOCK_EX)
         numbers = self.check(locked=True)
-        self.in_doubt = True
         numbers[self.node] += 1
+        self.tried = numbers[self.node]
         text = " ".join(f"{number:012d}" for number in numbers).encode()
         os.pwrite(self.file, text + b" %08x\n" % zlib.crc32(text), 0)
         os.fsync(self.file)
         self.synced(numbers[self.node])
-        self.in_doubt = False
         fcntl.lockf(self.file, fcntl.LOCK_UN)
 
 
@@ -519,9 +537,8 @@ class User:
                 is_open = True
                 self.board.steps(self.node, work.kind, self.board.steps(self.node, work.kind) + 1)
             except Stale as stale:
-                time.sleep(LOSS_KNOWN_SECONDS)
-                if self.board.losses(self.node) == losses:
-                    self.complain(work, f"{stale}, in a look at it that began at {began:.3f}")
+                self.notes.write(what="stale", node=self.node, losses=losses, at=time.monotonic(),
+                                 text=f"{stale}, in a look at it that began at {began:.3f}")
             except OSError as error:
                 # ENOENT: nothing is mounted.
                 if error.errno not in ERRORS_OF_LOSS and not (error.errno == errno.ENOENT and not is_open):

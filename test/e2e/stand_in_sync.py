@@ -246,7 +246,7 @@ class Cluster(SingleNode):
         return other
 
     def test_restart_after_a_crash(self):
-        self.mount("oncrash=restart", "lostwriters=keep")
+        self.mount()
         root = self.open()
         os.close(os.open(os.path.join(self.root, "lost"), os.O_CREAT))
         self.assertIsNotNone(self.kill_while_sync_waits("syncfs", root, [self.volume.server()]))
@@ -312,4 +312,5 @@ class OnLun(cluster.LunTest):
 
 
 if __name__ == "__main__":
+    support.adopt_mounts()
     support.main()

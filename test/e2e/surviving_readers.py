@@ -11,7 +11,6 @@ from concurrent.futures import ThreadPoolExecutor
 import support
 from cluster import ClusterTest, read, write
 from handover import process_of
-from lock_stories import User
 from support import wait_until
 
 BEFORE = b"a" * 5000
@@ -27,9 +26,6 @@ def sent(file):
 
 
 class Resized(ClusterTest):
-    # The holder of a lock must be able to delay the rejoin.
-    options: tuple[str, ...] = ("lockholders=wait", "lostwriters=keep")
-
     def reads(self, file, content):
         self.assertEqual(os.pread(file, ALL, 0), content)
 
@@ -91,17 +87,12 @@ class Resized(ClusterTest):
                         reader = files.enter_context(open(one.path(name), "rb", buffering=0))
                         self.assertEqual(reader.read(), BEFORE)
                         calls.append((name, call, reader.fileno()))
-            # This lock delays the rejoin.
-            write(one.path("lock"), b"", sync=True)
-            holder = User(self, one.path("lock"))
-            holder.answer()
-            self.assertEqual(holder.ask("flock exclusive"), "ok")
-            os.kill(process_of(one.root), signal.SIGKILL)
-            wait_until(lambda: "or exited: " in one.said(), "the successor waits for the lock holder", 60)
-            for name, content in contents.items():
-                write(two.path(name), content)
-            results = [self.begin(threads, call, file, contents[name]) for name, call, file in calls]
-            holder.process.kill()
+            with one.holding_the_rejoin():
+                os.kill(process_of(one.root), signal.SIGKILL)
+                wait_until(lambda: "the rejoin is held" in one.said(), "the successor waits", 60)
+                for name, content in contents.items():
+                    write(two.path(name), content)
+                results = [self.begin(threads, call, file, contents[name]) for name, call, file in calls]
             for (name, call, _), result in zip(calls, results, strict=True):
                 with self.subTest(file=name, call=call.__name__):
                     result.result(90)
@@ -125,7 +116,7 @@ class Resized(ClusterTest):
 
 
 class ResizedWithDirectHandles(Resized):
-    options = (*Resized.options, "coherence=strict")
+    options = ("coherence=strict",)
 
 
 if __name__ == "__main__":

@@ -107,7 +107,7 @@ class Installations(UpgradeTest):
 
     def test_a_replaced_file_is_run_also_after_a_crash(self):
         program = self.install("bin")
-        node = self.start(self.new_node("oncrash=restart"), program)
+        node = self.start(self.new_node(), program)
         os.rename(program, f"{program}.old")
         self.assert_refuses(node, "No such file")
         self.assert_upgrades(node, self.install("bin"))
@@ -307,7 +307,7 @@ class SideEffects(UpgradeTest):
 
 class Reports(ServiceTest):
     nodes_count = 2
-    options: Any = ("services", "oncrash=restart")
+    options: Any = ("services",)
 
     def test_status_names_a_hung_successor_with_a_full_backlog(self):
         """It is the only node, because another one on the same image file would send it SIGCONT."""

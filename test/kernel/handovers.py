@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""handovers.py DIRECTORY [TEST...]: tests `corral upgrade` and `oncrash=restart` on the kernel's own disks, in the
+"""handovers.py DIRECTORY [TEST...]: tests `corral upgrade` and a crash on the kernel's own disks, in the
 guests of cluster.py. DIRECTORY holds the binaries. Exits with status 77 and a reason if the test cannot run."""
 
 import json
@@ -32,7 +32,7 @@ class OldKernel(Mapping):
     def test_upgrade_and_crash(self):
         one, two = self.one, self.two
         for node in (one, two):
-            self.mount(node, f"-o oncrash=restart,onloss=wait {self.disk_kind.device}")
+            self.mount(node, f"-o onloss=wait {self.disk_kind.device}")
             self.wait(node, "corral status --local /mnt >/dev/null")
         device = two.run("corral map --create 4M --on-loss wait /mnt/disk")
         two.run("mkdir /mnt/directory /bound && mount --bind /mnt/directory /bound && echo old >/bound/read && "

@@ -146,7 +146,7 @@ class Hardened(Guest):
                  f"corral config set '{self.url('a')}' failure-timeout {FAILURE_TIMEOUT_SECONDS}s")
         self.assertRegex(host.run(f"corral doctor '{self.url('a')}' | cat"), r"note +IMA")
         for node in NODES:
-            host.run(f"mount -t corral -o {self.options(node)},oncrash=restart '{self.url(node)}' /{node}")
+            host.run(f"mount -t corral -o {self.options(node)} '{self.url(node)}' /{node}")
         self.assertEqual(host.run("corral status /a | grep -c Online"), "3")
         host.run("chmod 777 /a")
 

@@ -134,7 +134,7 @@ class Database:
 
 
 class Handovers(ClusterTest):
-    options: Any = ("oncrash=restart", "onloss=wait")
+    options: Any = ("onloss=wait",)
 
     def prepare(self):
         # The tester starves processes on purpose, and no node is meant to be fenced for that.
