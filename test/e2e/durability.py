@@ -300,9 +300,7 @@ class SingleNode(Ways):
 
     @contextlib.contextmanager
     def crashed(self, place):
-        assert self.node.process
-        self.node.process.kill()
-        self.node.process.wait()
+        self.node.end()
         place.kept.close()
         run("umount", self.node.root)
         yield start(self.node).root

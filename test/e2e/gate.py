@@ -261,8 +261,8 @@ class UsedAlone(GateTest):
         server = support.mount_process_of(process.pid)
         companion = next(int(pid) for pid in os.listdir("/proc") if pid.isdigit() and is_child(pid, server)
                          and first_line(f"/proc/{pid}/comm") == "corral-alone")
-        for pid in (companion, process.pid):
-            os.kill(pid, signal.SIGKILL)
+        os.kill(companion, signal.SIGKILL)
+        support.kill_mount(process)
         node = self.new_node()
         node.start()
         wait_until(lambda: "corral fence ack" in node.said(), "a person is asked", 60)

@@ -405,6 +405,7 @@ class Damaged(unittest.TestCase):
         with open(log, errors="replace") as file:
             messages = file.read()
         self.assertGreaterEqual(server.returncode, 0, f"ended by signal {-server.returncode}\n{messages}")
+        self.assertNotIn("has died of signal", messages)
         if printed is None:
             self.assertNotEqual(server.returncode, 0)
             self.assertIn(os.path.basename(volume.image), messages)
