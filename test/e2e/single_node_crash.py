@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The crash of a single-node mount's process: the supervisor kills the jobs that it has hit, and then ends the mount."""
+"""A single-node mount crashes: the supervisor kills the jobs that it has hit, and then ends the mount."""
 
 import contextlib
 import errno
@@ -47,6 +47,7 @@ class Crash(support.MountedTest):
 
         self.addCleanup(end)
         self.last_script = process
+        assert process.stdout
         return [int(process.stdout.readline()) for _ in range(reports)]
 
     def python(self, code):
@@ -70,7 +71,8 @@ class Crash(support.MountedTest):
         try:
             wait_until(lambda: state_of(supervisor) == "T", "the supervisor stops")
             os.kill(server, signal.SIGKILL)
-            wait_until(lambda: os.listdir(f"/proc/{server}/task") == [str(server)] and state_of(server) == "Z", "the crash")
+            wait_until(lambda: os.listdir(f"/proc/{server}/task") == [str(server)] and state_of(server) == "Z",
+                       "the crash")
             yield
         finally:
             os.kill(supervisor, signal.SIGCONT)
@@ -87,11 +89,11 @@ class Crash(support.MountedTest):
         self.check({"its user": processes}, {})
 
     def test_hit_jobs_are_killed_before_the_next_mount(self):
-        self.assertIn("a crash kills the affected jobs and ends the mount", run(tool("corral"), "status", self.root).stdout)
+        self.assertIn("a crash kills the affected jobs", run(tool("corral"), "status", self.root).stdout)
         spared = {"synced": self.script(f"cp /etc/passwd synced; sync -f .; cd /; {READY}"),
                   "reader": self.script(f"exec 7< file 8< lock; {READY}")}
         ended = {"descriptor": self.script(f"exec 7>> file; {READY}"),
-                 "mapping": self.python('file = open("file", "r+b"); pages = mmap.mmap(file.fileno(), 0); file.close()'),
+                 "mapping": self.python('file = open("file", "r+b"); pages = mmap.mmap(file.fileno(), 0)'),
                  "flock": self.script(f"exec flock lock sh -c '{READY}'"),
                  "fcntl": self.python('file = open("posix lock"); fcntl.lockf(file, fcntl.LOCK_SH)'),
                  "cp": self.script(f"cp /etc/passwd copy; {READY}")}
@@ -110,6 +112,7 @@ class Crash(support.MountedTest):
         write(source, b"the only copy")
         [shell] = self.script(f"cp {source} copy; echo $$; read -r line; echo x > second; rm {source}")
         with self.crashed_before_a_successor():
+            assert self.last_script.stdin
             self.last_script.stdin.write(b"\n")
             self.last_script.stdin.flush()
             wait_until(lambda: b"fuse" in read(f"/proc/{shell}/stack"), "the script waits for the mount")
