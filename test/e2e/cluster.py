@@ -87,6 +87,18 @@ class Node:
     def wait_until_stopped(self):
         wait_until_stopped(self.pid, self.name)
 
+    @contextlib.contextmanager
+    def holding_the_rejoin(self):
+        """With a hold, as the CSI driver places it (tools/control/mount_holds.h)."""
+        device = os.stat(self.root).st_dev
+        hold = f"/run/corral/holds/{os.major(device)}:{os.minor(device)}.rejoin"
+        os.makedirs(os.path.dirname(hold), exist_ok=True)
+        write(hold, b"a test\n")
+        try:
+            yield
+        finally:
+            os.unlink(hold)
+
     def end(self):
         """Kills the supervisor and the mount process, as a power failure would."""
         support.kill_mount(self.process)
