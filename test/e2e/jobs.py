@@ -3,11 +3,13 @@
 
 import contextlib
 import errno
+import fcntl
 import json
 import os
 import pty
 import signal
 import socket
+import struct
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -19,6 +21,7 @@ from support import run, tool, wait_until
 
 AS_USER = "setpriv --reuid 4001 --regid 4001 --clear-groups"
 AS_OTHER = "setpriv --reuid 4002 --regid 4002 --clear-groups"
+SHUT_DOWN, WRITE_NOTHING = 0x8004587D, 2  # XFS_IOC_GOINGDOWN, XFS_FSOP_GOING_FLAGS_NOLOGFLUSH
 # A script reports its PID, and then waits.
 READY = "echo $$; exec sleep 600"
 
@@ -96,6 +99,20 @@ class Fence(JobTest):
         self.assertRegex(reasons[ended["cp"][0]], r"^process \d+ of its job lost changes$")
         assert_logged(f"killed process {ended['cp'][0]} (sleep) of user 0, because process ", self.victim)
         self.finish()
+
+    def test_a_node_that_stays_withdrawn_ends_its_jobs(self):
+        self.begin()
+        spared = {"reader": self.script(f"exec 7< file; {READY}")}
+        ended = {"cp": self.script(f"cp /etc/passwd one; {READY}"),
+                 "lock": self.script(f"exec 9< lock; flock 9; {READY}"),
+                 "descriptor": self.script(f"exec 9>> file; {READY}")}
+        fcntl.ioctl(self.open(self.victim.root), SHUT_DOWN, struct.pack("I", WRITE_NOTHING))
+        wait_until(lambda: not any(map(runs, sum(ended.values(), []))), "the kills")
+        self.check(ended, spared)
+        self.assertEqual(read(self.other.path("file")), OLD)
+        self.files.close()
+        run("umount", self.victim.root)
+        self.other.umount()
 
     def test_only_the_holders_of_a_lock_are_ended(self):
         self.begin()

@@ -51,13 +51,20 @@ void Rejoin::announce_absence() {
 
 Task<void> Rejoin::stay_lost() {
   mount_.log.error("{}: every request fails with EIO until it is unmounted", mount_.arguments.directory);
-  mount_.console.explain(mount_.life->loss()->reason.describe() +
-                         "; it will not rejoin until the volume is mounted again");
+  const std::string why =
+      mount_.life->loss()->reason.describe() + "; it will not rejoin until the volume is mounted again";
+  mount_.console.explain(why);
   announce_absence();
   mount_.front->continuity().give_up();
+  // The other nodes roll this one back, and pass its locks on. With norejoin a cluster manager stops the applications.
+  RejoinWaits waits(mount_, why);
+  Scope killing(mount_.loop.executor());
+  if (mount_.is_clustered() && mount_.arguments.rejoin) killing.spawn(waits.end_hit_jobs());
   co_await mount_.maps.give_up();
   co_await mount_.services.end();
   co_await mount_.life->close_device();
+  co_await killing.join();
+  mount_.console.explain(why);
 }
 
 Task<void> Rejoin::replace(MountLife::Loss loss, Duration served) {

@@ -25,6 +25,7 @@ class RejoinWaits {
       : mount_(mount), lost_(std::move(lost)), options_read_(mount.loop.executor().now()) {}
 
   Task<void> outlast_all();
+  Task<void> end_hit_jobs();
   Task<void> outlast_lock_holders();
   /// The pause of a node that keeps failing.
   Task<void> back_off(Duration delay);
@@ -34,7 +35,6 @@ class RejoinWaits {
   Task<bool> explain_hold();
   Task<void> outlast_hold();
   Task<void> outlast_writers();
-  Task<void> end_hit_jobs();
   Task<void> end(std::vector<Hit> hits);
 
   MountParts& mount_;
