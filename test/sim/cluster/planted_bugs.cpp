@@ -45,6 +45,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"many-votes", "majority", 1},
     {"metadata-before-data", "power", 8, 1},
     {"mistaken-for-recovered", "deaths", 2},
+    {"no-marker", "kernel-slots", 1},
     {"no-notice", "kernel-b", 1},
     {"orphaned-write", "kernel-kills", 94},
     {"pretended-fencing", "deaths", 2},
