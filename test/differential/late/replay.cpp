@@ -34,6 +34,8 @@ Response perform_as_user(Caller& caller, Request request) {
   const Response response = caller.perform(request);
   setfsuid(0);
   setfsgid(0);
+  // Linux 6.1 returns before file_modified() if the hole begins past the EOF (ext4_punch_hole()). Linux 7.3 does not.
+  if (request.action == Action::punch && response.result == 0) caller.begin_change(request);
   return response;
 }
 
