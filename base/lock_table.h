@@ -18,5 +18,7 @@ struct LockEntry {
 
 /// Leaves out the requests that wait for a lock. This touches no filesystem but /proc.
 std::vector<LockEntry> read_lock_table();
+/// The locks that a process has through one descriptor, from its file in /proc/PID/fdinfo.
+std::vector<LockEntry> read_descriptor_locks(const std::string& fdinfo);
 
 }  // namespace corral

@@ -22,6 +22,7 @@
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/iscsi/iscsi_name.h"
 #include "base/disk/open_device.h"
+#include "base/disk/return_lock.h"
 #include "base/memory_lock.h"
 #include "base/memory_reserve.h"
 #include "base/queued_log_sink.h"
@@ -188,6 +189,8 @@ struct CommandLine {
   std::vector<std::string> words;         ///< all of it
   std::optional<Result<bool>> clustered;  ///< after the first look at the volume
   std::vector<JobProcess> killed;         ///< the lock holders of an earlier mount
+  ReturnLock return_lock;                 ///< until the mount is usable
+  std::optional<SavedMount> crashed;      ///< the single-node mount that this one replaces by itself
   bool foreground = false;
   bool verbose = false;
 };
@@ -283,6 +286,7 @@ Result<bool> clear_earlier_mount(CommandLine& line) {
 Result<> check_places(CommandLine& line) {
   MountArguments& arguments = line.arguments;
   TRY(arguments.device, absolute_device_name(arguments.device));
+  if (!arguments.remount) line.return_lock = ReturnLock::hold_off(arguments.device);
   TRY(const bool is_covered, clear_earlier_mount(line));
   if (is_covered) return {};
   TRY(arguments.directory, absolute(arguments.directory));
@@ -316,12 +320,14 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   };
   std::function<void()> ready = [&] {
     usable = true;
+    line.return_lock.release();
     log.flush(kLastWordsOnTerminal);
     if (starter) starter->succeeded();
   };
   SupervisorLink supervisor(inheritance ? inheritance->descriptor("supervisor") : FileDescriptor());
   if (inheritance && inheritance->crash() && !inheritance->saved().connection.volume.shared) {
-    end_crashed_mount(line.arguments, std::move(inheritance), supervisor, Logger(log));
+    replace_crashed_mount(line.arguments, line.words, std::move(inheritance), supervisor, Logger(log),
+                          [&log] { log.flush(kLastWords); });
     return finish(kFailed);
   }
   // An ordinary user's mount records no jobs.
@@ -334,10 +340,12 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
     if (starter) std::exchange(starter, std::nullopt)->forget();
     ready = [&] {
       usable = true;
+      line.return_lock.release();
       log.flush(kLastWordsOnTerminal);
       if (!line.foreground) leave_terminal();
     };
   }
+  if (line.crashed) inheritance.reset();
   if (const Result<> possible = inheritance ? Result<>() : check_can_start_threads(); !possible) {
     log.write(LogLevel::error, possible.error().describe());
     return finish(kFailed);
@@ -347,7 +355,7 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   if (supervisor) set_map_owner(supervisor.process());
   Result<> done = MountService(std::move(line.arguments), log,
                                {line.words, std::move(supervisor), std::move(inheritance),
-                                line.clustered.value_or(false), std::move(line.killed)})
+                                line.clustered.value_or(false), std::move(line.killed), std::move(line.crashed)})
                       .run(ready);
   if (!done && !usable) log.write(LogLevel::error, done.error().describe());
   return finish(done ? 0 : kFailed);
@@ -384,6 +392,25 @@ Result<> inherit_options(MountArguments& arguments, const Inheritance& inheritan
   return {};
 }
 
+/// The volume may have been converted while the return was waiting.
+void prepare_return(CommandLine& line, const SavedMount& crashed, FileDescriptor lock) {
+  line.return_lock = ReturnLock::adopt(std::move(lock));
+  line.crashed = crashed;
+  line.arguments.needs_network |= !crashed.kernel.utab_line.empty();
+  const Result<FirstLook> look = take_first_look(line.arguments);
+  if (!look)
+    line.clustered = std::unexpected(look.error());
+  else if (look->clustered)
+    line.clustered = fail(ESTALE, "{} now holds a cluster volume; mount it to use that", line.arguments.device);
+}
+
+/// A block device that is mounted already is otherwise an error. But this command has begun on the dead mount.
+bool has_returned_meanwhile(const CommandLine& line) {
+  const std::optional<MountEntry> top =
+      line.return_lock.has_waited() ? top_mount_on(line.arguments.directory) : std::nullopt;
+  return top && is_mount_of_volume(*top, line.arguments.device) && !is_dead(*top);
+}
+
 /// The paths were resolved when the volume was first mounted.
 int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
   prctl(PR_SET_NAME, kProgram);
@@ -393,6 +420,8 @@ int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
     inheritance->give_back(inherited.error());
     return exit_code_of(inherited);
   }
+  if (FileDescriptor lock = inheritance->descriptor(kReturnDescriptor))
+    prepare_return(line, inheritance->saved(), std::move(lock));
   return run(std::move(line), std::nullopt, std::move(inheritance));
 }
 
@@ -440,7 +469,7 @@ int main(int argc, char** argv) {
   if (!line.arguments.without_effect.empty() && line.verbose)
     complain(fmt::format("options without effect: {}", fmt::join(line.arguments.without_effect, ", ")));
   const MountArguments& wanted = line.arguments;
-  if (KernelMount::is_mounted_on(wanted.device, wanted.directory)) {
+  if (KernelMount::is_mounted_on(wanted.device, wanted.directory) || has_returned_meanwhile(line)) {
     complain(fmt::format("{} is mounted on {} already", wanted.device, wanted.directory));
     return exit_code_of(check_same_mount(wanted));
   }

@@ -246,9 +246,11 @@ class UsedAlone(GateTest):
         time.sleep(6)  # longer than the failure timeout, to show that no node acts on its silence
         self.node_is_refused()
         os.kill(server, signal.SIGCONT)
-        # A killed lock_nolock mount leaves no claim that blocks other nodes.
         os.kill(server, signal.SIGKILL)
-        process.wait(timeout=60)
+        wait_until(lambda: run("stat", "-f", mount_point, check=False).returncode == 0, "the mount returns", 120)
+        self.node_is_refused()
+        # A killed lock_nolock mount leaves no claim that blocks other nodes.
+        support.kill_mount(process)
         run("umount", "--lazy", mount_point)
         one, two = self.mount_all()
         self.assertEqual(read(two.path("file")), b"synced")

@@ -6,7 +6,6 @@ import filecmp
 import json
 import os
 import shutil
-import signal
 import statistics
 import subprocess
 import unittest
@@ -137,7 +136,7 @@ class OneHost(unittest.TestCase):
         self.addCleanup(run, "losetup", "-d", device)
         volume.mount(device=device)
         holder = self.sleep_in(volume.root)
-        os.kill(volume.server(), signal.SIGKILL)
+        support.kill_node(volume.server())
         wait_until(lambda: not volume.processes(), "the mount's process exits")
         for command in (volume.mount_command(device=device), (tool("fsck.corral"), "-y", device)):
             self.assertIn(f"process {holder.pid} (sleep)", run(*command, check=False).stderr)

@@ -340,14 +340,13 @@ class NewMount(JobTest):
 
 class SingleNode(support.MountedTest):
     def test_the_next_mount_reports_a_loss(self):
-        self.assertIn("Supervisor:", run(tool("corral"), "status", self.root).stdout)
         write(self.path("file"), OLD, sync=True)
         with contextlib.ExitStack() as stack:
             script = stack.enter_context(subprocess.Popen(["sh", "-c", f"echo new 1<> {self.path('file')}; {READY}"],
                                                           stdout=subprocess.PIPE, start_new_session=True))
             stack.callback(script.kill)
             assert script.stdout and script.stdout.readline()
-            os.kill(self.volume.server(), signal.SIGKILL)
+            support.kill_node(self.volume.server())
             wait_until(lambda: not self.volume.processes(), "the exit")
             self.volume.mount()
             self.assertEqual(script.wait(10), -signal.SIGKILL)

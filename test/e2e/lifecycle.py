@@ -165,7 +165,7 @@ class Endings(MountedTest):
                 synced[name] = data
             for i in range(200):
                 self.write(f"unsynced-{round_number}-{i}", b"x" * i * 100)
-            os.kill(self.volume.server(), signal.SIGKILL)
+            support.kill_node(self.volume.server())
             wait_until(lambda: not self.volume.processes(), "the daemon is dead")
             support.wait_until(self.dead, "the mount gives errors")
             self.volume.umount()
@@ -193,7 +193,7 @@ class Endings(MountedTest):
 
     def test_mounting_on_the_dead(self):
         run("sync", self.write("kept", b"x"))
-        os.kill(self.volume.server(), signal.SIGKILL)
+        support.kill_node(self.volume.server())
         wait_until(self.dead, "the mount is dead")
         self.assertIn("a dead mount", self.volume.mount().stderr)
         self.assertEqual(self.read("kept"), b"x")
@@ -368,7 +368,7 @@ class BlockDevice(MountedTest):
     def test_beside_a_mount_whose_process_is_dead(self):
         beside = tempfile.mkdtemp()
         self.addCleanup(os.rmdir, beside)
-        os.kill(self.volume.server(), signal.SIGKILL)
+        support.kill_node(self.volume.server())
         wait_until(lambda: not self.volume.processes(), "the server has ended")
         done = run(support.tool("mount.corral"), self.device, beside, check=False)
         self.assertIn("in use: mounted on", done.stderr)
@@ -386,7 +386,7 @@ class BlockDevice(MountedTest):
             self.volume.umount()
             self.volume.mount(device=self.device)
             self.assertIn(earlier, self.volume.processes())
-            os.kill(self.volume.server(), signal.SIGKILL)
+            support.kill_node(self.volume.server())
         finally:
             os.kill(guard, signal.SIGCONT)
         wait_until(lambda: not self.volume.processes(), "both servers have exited")
@@ -475,7 +475,7 @@ class Options(MountedTest):
         for option in ("sync", "dirsync"):
             self.remount("-o", option)
             os.mkdir(self.path(f"d-{option}"))
-            os.kill(self.volume.server(), signal.SIGKILL)
+            support.kill_node(self.volume.server())
             wait_until(lambda: not self.volume.processes(), "the daemon is dead")
             self.volume.umount()
             self.volume.mount()

@@ -3,7 +3,6 @@
 
 import errno
 import os
-import signal
 import subprocess
 import sys
 import unittest
@@ -46,7 +45,7 @@ class Remount(unittest.TestCase):
         self.kill()
 
     def kill(self):
-        os.kill(self.volume.server(), signal.SIGKILL)
+        support.kill_node(self.volume.server())
         wait_until(lambda: not self.volume.processes(), "the mount process has exited")
 
     def watch(self, *prefix):

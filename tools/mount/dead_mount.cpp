@@ -19,6 +19,7 @@
 #include <unistd.h>
 
 #include "base/disk/device_users.h"
+#include "base/disk/open_device.h"
 #include "base/file_descriptor.h"
 #include "base/fnv.h"
 #include "base/path_prefix.h"
@@ -137,6 +138,16 @@ int mount_cover(const std::string& source, const std::string& target) {
   return mount(source.c_str(), target.c_str(), kPlainMountType, 0, options.c_str()) == 0 ? 0 : errno;
 }
 
+bool is_same_filesystem(const MountEntry& one, const MountEntry& other) {
+  return one.device_major == other.device_major && one.device_minor == other.device_minor;
+}
+
+/// A dry run. Fails with the reason if an exchange would show the directory.
+Result<> check_gapless(const MountEntry& old) {
+  TRY_VOID(mount_beneath(old, [](const std::string&) { return ECANCELED; }));
+  return {};
+}
+
 void warn_of_gap(const MountEntry& old, const Error& reason, const Logger& log) {
   log.warning("{}: the directory beneath the dead mount shows for a moment: {}", old.directory, reason.describe());
 }
@@ -149,8 +160,12 @@ Result<> exchange_mount(const MountEntry& old, const MountCall& call, const Logg
   if (attempt) {
     TRY_VOID(result_of(attempt->error));
     const std::optional<MountEntry> now = mount_with_id(old.id);
-    if (!now || now->parent == old.parent) return fail(EAGAIN, "the dead mount or its parent has changed meanwhile");
-    return detach_mount(old.directory);
+    if (now && now->parent != old.parent && now->directory == old.directory) return detach_mount(old.directory);
+    // If the dead mount was unmounted meanwhile, the new one has taken its place, and must not stay.
+    const std::optional<MountEntry> top = top_mount_on(old.directory);
+    if (top && top->is_corral() && top->parent == old.parent && !is_same_filesystem(*top, old))
+      TRY_VOID(detach_mount(old.directory));
+    return fail(EAGAIN, "the dead mount or its parent has changed meanwhile");
   }
   if (log != nullptr) warn_of_gap(old, attempt.error(), *log);
   TRY_VOID(detach_mount(old.directory));
@@ -162,10 +177,8 @@ Result<> exchange_mount(const MountEntry& old, const MountCall& call, const Logg
 /// The cover does not name a loop device, which is about to be released: systemd would unmount the cover with it.
 Result<> exchange_for_cover(const MountEntry& old, const Logger& log) {
   if (old.type == kPlainMountType) {
-    // It holds no device, so it can stay, and systemd does not take a change for a finished start. A dry run shows
-    // whether the second exchange will have a gap.
-    const Result<Attempt> trial = mount_beneath(old, [](const std::string&) { return ECANCELED; });
-    if (!trial) warn_of_gap(old, trial.error(), log);
+    // It holds no device, so it can stay, and systemd does not take a change for a finished start.
+    if (const Result<> gapless = check_gapless(old); !gapless) warn_of_gap(old, gapless.error(), log);
     return {};
   }
   const std::string volume = behind_loop_device(old.source);
@@ -180,14 +193,12 @@ bool hides_directory(const std::optional<MountEntry>& mount, const std::string& 
   return mount && mount->directory == directory && (mount->is_corral() || mount->type == "autofs");
 }
 
-/// A bind mount holds the block device too. That does not matter for an image file or a URL, which get a new loop
-/// device.
-void cover_binds_of(const MountEntry& dead, const std::string& device, const Logger& log) {
-  struct stat status{};
-  if (stat(device.c_str(), &status) != 0 || !is_mount_of(dead, status.st_rdev)) return;
+/// A bind mount holds the dead mount's device too.
+void cover_binds_of(const MountEntry& dead, const Logger& log) {
   for (const MountEntry& bind : read_mount_table()) {
-    const bool is_same = bind.device_major == dead.device_major && bind.device_minor == dead.device_minor;
-    if (!is_same || !bind.is_corral() || !is_in_sight(bind) || !is_dead(bind)) continue;
+    if (!is_same_filesystem(bind, dead) || bind.directory == dead.directory || !bind.is_corral() ||
+        !is_in_sight(bind) || !is_dead(bind))
+      continue;
     const Result<> covered = cover_mount(bind, log);
     log.warning("{}: this bind mount of the dead mount {}", bind.directory,
                 covered ? "gives errors until you bind the volume there again"
@@ -230,6 +241,17 @@ bool is_dead(const MountEntry& mount) {
   return statfs(mount.directory.c_str(), &status) != 0 && (errno == ENOTCONN || errno == ECONNABORTED);
 }
 
+/// Root's real mounts all have this option, and an ordinary user's have another user_id.
+bool is_cover(const MountEntry& mount) {
+  return mount.type == kPlainMountType && mount.options.contains(",user_id=0,") &&
+         !mount.options.contains("default_permissions");
+}
+
+bool is_mount_of_volume(const MountEntry& mount, const std::string& device) {
+  const std::string source = absolute_device_name(mount.source).value_or(mount.source);
+  return mount.is_corral() && behind_loop_device(source) == behind_loop_device(device);
+}
+
 std::optional<MountEntry> dead_mount_on(const std::string& directory) {
   for (const MountEntry& mount : read_mount_table())
     if (mount.directory == directory && mount.is_corral() && is_in_sight(mount) && is_dead(mount)) return mount;
@@ -241,7 +263,8 @@ Result<bool> cover_dead_mounts(const std::string& directory, const std::string& 
     warn_of_mounts_on(*old, log);
     if (const Result<> covered = cover_all(directory, log); !covered)
       return std::unexpected(covered.error().within(directory + ": replacing the dead mount"));
-    cover_binds_of(*old, device, log);
+    if (struct stat status{}; stat(device.c_str(), &status) == 0 && is_mount_of(*old, status.st_rdev))
+      cover_binds_of(*old, log);
     return true;
   }
   const std::vector<MountEntry> table = read_mount_table();
@@ -259,11 +282,30 @@ Result<> cover_mount(const MountEntry& mount, const Logger& log) {
   return exchange_for_cover(mount, log);
 }
 
-Result<> mount_in_place(const std::string& directory, const MountCall& call) {
-  if (!dead_mount_on(directory)) return result_of(call(directory));
+Result<> cover_unattended(const MountEntry& dead, const Logger& log) {
+  for (const MountEntry& mount : read_mount_table())
+    if (mount.parent == dead.id)
+      return fail(EBUSY, "that would detach the mount on {}, and leave its mount point empty; mount both again",
+                  mount.directory);
+  const std::optional<MountEntry> parent = mount_with_id(dead.parent);
+  const bool is_automounted = hides_directory(parent, dead.directory) && !parent->is_corral();
+  if (const Result<> gapless = is_automounted ? Result<>() : check_gapless(dead); !gapless)
+    return fail(gapless.error().code(), "the directory beneath would show for a moment: {}; mount the volume again",
+                gapless.error().describe());
+  TRY_VOID(cover_all(dead.directory, log));
+  cover_binds_of(dead, log);
+  return {};
+}
+
+Result<> mount_in_place(const std::string& directory, const MountCall& call, bool only_replaces) {
+  const auto mount_directly = [&]() -> Result<> {
+    if (only_replaces) return fail(ECANCELED, "the dead mount has been unmounted or replaced");
+    return result_of(call(directory));
+  };
+  if (!dead_mount_on(directory)) return mount_directly();
   TRY(const FileDescriptor lock, lock_subject(directory));
   const std::optional<MountEntry> dead = dead_mount_on(directory);
-  if (!dead) return result_of(call(directory));
+  if (!dead) return mount_directly();
   // cover_dead_mounts() has warned already.
   return exchange_mount(*dead, call, nullptr);
 }

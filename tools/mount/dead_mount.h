@@ -36,6 +36,10 @@ Result<struct statx> stat_mount_point(const std::string& path);
 bool is_in_sight(const MountEntry& mount);
 /// Whether its process has exited, so that all calls fail. The mount must be in sight.
 bool is_dead(const MountEntry& mount);
+/// Whether it is a cover. This only looks at the entry.
+bool is_cover(const MountEntry& mount);
+/// Whether the entry names this device, image file or URL. The mount may be alive, dead or a cover.
+bool is_mount_of_volume(const MountEntry& mount, const std::string& device);
 
 /// The dead Corral mount on a canonical path, if there is one.
 std::optional<MountEntry> dead_mount_on(const std::string& directory);
@@ -46,11 +50,14 @@ std::optional<MountEntry> dead_mount_on(const std::string& directory);
 Result<bool> cover_dead_mounts(const std::string& directory, const std::string& device, const Logger& log);
 /// Exchanges this mount for a cover. Its connection must have ended.
 Result<> cover_mount(const MountEntry& mount, const Logger& log);
+/// The same for a dead mount and its bind mounts, where no operator reads the warnings. Fails without a change if that
+/// would detach a mount below it, or show its directory.
+Result<> cover_unattended(const MountEntry& dead, const Logger& log);
 
 /// Calls mount(2) with this target, and returns 0 or errno. It may run in another thread and mount namespace.
 using MountCall = std::function<int(const std::string& target)>;
 /// Mounts on the directory, in place of a dead mount if there is one. A failure leaves a dead mount there. Sends no
-/// request to the new mount.
-Result<> mount_in_place(const std::string& directory, const MountCall& call);
+/// request to the new mount. With `only_replaces`, it fails with ECANCELED if there is no dead mount.
+Result<> mount_in_place(const std::string& directory, const MountCall& call, bool only_replaces = false);
 
 }  // namespace corral

@@ -69,20 +69,21 @@ std::vector<MountEntry> mounts_to_end(const std::string& directory) {
 }
 
 Result<> mount_source(const std::string& source, const std::string& directory, const char* type, unsigned long flags,
-                      const std::string& options, const DeviceAlias* alias = nullptr) {
+                      const std::string& options, bool only_replaces = false, const DeviceAlias* alias = nullptr) {
   const MountCall call = [&](const std::string& target) {
     return ::mount(source.c_str(), target.c_str(), type, flags, options.c_str()) == 0 ? 0 : errno;
   };
-  const Result<> mounted = mount_in_place(directory, [&](const std::string& target) {
-    return alias != nullptr ? alias->mount(target, call) : call(target);
-  });
+  const Result<> mounted = mount_in_place(
+      directory,
+      [&](const std::string& target) { return alias != nullptr ? alias->mount(target, call) : call(target); },
+      only_replaces);
   if (!mounted) return std::unexpected(mounted.error().within(fmt::format("mounting {} on {}", source, directory)));
   return {};
 }
 
 Result<LoopDevice> attach_loop_device(const KernelMount::Request& request) {
   if (!names_path(request.source)) return LoopDevice::attach_stand_in(request.source, request.volume);
-  return LoopDevice::attach(request.source, (request.flags & MS_RDONLY) != 0);
+  return LoopDevice::attach(request.source, (request.flags & MS_RDONLY) != 0 && !request.may_write);
 }
 }  // namespace
 
@@ -185,7 +186,8 @@ Result<> KernelMount::mount_as_block_device(const std::string& device, const std
   if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
   const std::string socket = control_socket_path(major(status.st_rdev), minor(status.st_rdev));
   Result<FileDescriptor> listener = open_control_listener(socket);
-  Result<> mounted = mount_source(shown_source_, request_.directory, kBlockMountType, request_.flags, options, alias);
+  Result<> mounted = mount_source(shown_source_, request_.directory, kBlockMountType, request_.flags, options,
+                                  request_.only_replaces, alias);
   if (mounted) {
     block_device_ = device;
     device_number_ = {major(status.st_rdev), minor(status.st_rdev)};
@@ -225,7 +227,8 @@ void KernelMount::note_netdev(const std::string& source) {
 
 Result<> KernelMount::mount_plain(const std::string& options) {
   note_netdev(request_.source);
-  return mount_source(request_.source, request_.directory, kPlainMountType, request_.flags, options);
+  return mount_source(request_.source, request_.directory, kPlainMountType, request_.flags, options,
+                      request_.only_replaces);
 }
 
 /// The server reads no request yet, so this must not look the mount point up.

@@ -44,6 +44,8 @@ class KernelMount {
     bool claimed = false;
     VolumeIdentity volume{};
     bool needs_network = false;  ///< _netdev
+    bool only_replaces = false;  ///< as for mount_in_place()
+    bool may_write = false;      ///< a remount can lift MS_RDONLY
     std::string sync_device{};   ///< the path of the device of sync_device.h, if there is one
   };
 

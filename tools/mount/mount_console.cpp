@@ -107,7 +107,6 @@ void MountConsole::complete_status(nlohmann::json& status) const {
     status["supervisor_missing"] = geteuid() == 0
                                        ? "it was upgraded in place or could not fork; unmount and mount it to get one"
                                        : "an ordinary user's mount has none; mount as root to get one";
-  status["restarts_after_crash"] = parts_.is_supervised && parts_.front->is_clustered();
   status["damage"] = summarize_damage(scrub_->damage());
 }
 

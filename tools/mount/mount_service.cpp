@@ -17,6 +17,9 @@ MountService::MountService(MountArguments arguments, LogSink& log, Origin origin
       mount_(std::move(arguments), log, std::move(origin.command_line), std::move(origin.supervisor),
              inheritance_.get()) {
   mount_.killed_at_start = std::move(origin.killed);
+  if (!origin.crashed) return;
+  mount_.crashed_volume = origin.crashed->volume;
+  mount_.upgrade.inherit(*origin.crashed);
 }
 
 MountService::~MountService() = default;

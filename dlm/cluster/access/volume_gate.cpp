@@ -5,6 +5,7 @@
 #include "base/disk/iscsi/iscsi_name.h"
 #include "base/disk/open_device.h"
 #include "base/disk/reservation.h"
+#include "base/disk/return_lock.h"
 #include "dlm/cluster/access/exclusive_claim_process.h"
 #include "dlm/cluster/access/sole_use.h"
 #include "dlm/cluster/access/tls_clone_detector.h"
@@ -144,6 +145,7 @@ Result<> check_may_log_in(const std::string& name) {
 Task<Result<OpenedVolume>> check_and_open(EventLoop& loop, std::string name, Purpose purpose, bool claimed,
                                           DeviceInheritance inherited, MakeToolFencer make_fencer) {
   CO_TRY_VOID(check_may_log_in(name));
+  const ReturnLock no_return = wants_it_alone(purpose) ? ReturnLock::hold_off(name) : ReturnLock();
   std::optional<ClaimRequest> claim;
   OpenedVolume opened;
   std::shared_ptr<ExclusiveClaimProcess> sign;

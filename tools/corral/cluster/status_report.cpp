@@ -379,8 +379,6 @@ std::string describe_mount(const json& mount, const std::optional<cluster::Obser
     text += line("Warning", "the mount's program has been replaced since it started; corral upgrade runs the new one");
   if (const std::string missing = mount.value("supervisor_missing", ""); !missing.empty())
     text += line("Supervisor", "none, so a crash ends the mount and kills no jobs: " + missing);
-  if (mount.value("supervised", false) && !mount.value("restarts_after_crash", true))
-    text += line("Supervisor", "a crash kills the affected jobs and ends the mount; only a cluster node continues");
   if (const std::string missing = mount.value("missing_sync", ""); !missing.empty()) text += line("Warning", missing);
   if (!mount.value("tracks_files", true))
     text += line("Mappings",

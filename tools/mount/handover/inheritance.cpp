@@ -44,6 +44,13 @@ FileDescriptor Inheritance::descriptor(const std::string& name) const {
   return FileDescriptor(found != descriptors_.end() ? fcntl(found->second.get(), F_DUPFD_CLOEXEC, 0) : -1);
 }
 
+std::vector<FileDescriptor> Inheritance::predecessors() const {
+  std::vector<FileDescriptor> pidfds;
+  while (FileDescriptor pidfd = descriptor(predecessor_name(pidfds.size())))
+    pidfds.push_back(std::move(pidfd));
+  return pidfds;
+}
+
 std::unique_ptr<ProcessExec> Inheritance::way_back(const std::string& why) const {
   NamedDescriptors passed = numbers_of(descriptors_);
   const auto previous = passed.extract("previous");

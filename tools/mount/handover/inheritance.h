@@ -30,6 +30,8 @@ class Inheritance {
     std::uint64_t restarts = 0;  ///< including this one
   };
   const std::optional<Crash>& crash() const { return crash_; }
+  /// The pidfds of the crashed processes that had not exited.
+  std::vector<FileDescriptor> predecessors() const;
   /// Why the new program has given the mount back to this one, or nothing.
   const std::string& refusal() const { return refusal_; }
 

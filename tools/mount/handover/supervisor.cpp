@@ -129,7 +129,11 @@ class Supervisor {
     if (KernelMount::DeviceNumber mount; kind == "mounted" && words >> mount.major >> mount.minor) guard_->watch(mount);
     if (kind == "keep") kept_ = std::exchange(arriving_, {});
     if (kind == "ending" || kind == "abort") kept_.clear();
-    if (kind == "abort") guard_->abort();
+    if (kind == "abort") {
+      guard_->abort();
+      guard_.emplace();
+      send_line(socket_.get(), "aborted");
+    }
     if (kind == "keep" || kept_.empty()) takeover_due_.reset();
     if (kind == "serving") serving_since_ = SteadyClock::now();
     if (kind == "serving" && on_serving_) std::exchange(on_serving_, nullptr)();
@@ -239,6 +243,8 @@ void SupervisorLink::ending() const {
 
 void SupervisorLink::abort() const {
   send_line(socket_.get(), "abort");
+  Line reply{};
+  TEMP_FAILURE_RETRY(recv(socket_.get(), reply.data(), reply.size(), 0));
 }
 
 std::optional<int> supervise(const std::vector<std::string>& arguments, const Logger& log,

@@ -43,7 +43,7 @@ class SupervisorLink {
   void serving() const;
   /// The mount ends, so the supervisor closes the connection.
   void ending() const;
-  /// The supervisor aborts the connection, as if it had died, and starts no further successor.
+  /// Returns when the supervisor has aborted the connection, as if it had died. It starts no successor until keep().
   void abort() const;
 
  private:

@@ -102,7 +102,9 @@ KernelMount::Request MountParts::mount_request() const {
           .security_options = arguments.security_options,
           .block_size = facts.block_size,
           .volume = volume,
-          .needs_network = arguments.needs_network};
+          .needs_network = arguments.needs_network,
+          .only_replaces = crashed_volume.has_value(),
+          .may_write = !arguments.filesystem.read_only};
 }
 
 SuperblockName MountParts::superblock_name() const {

@@ -27,7 +27,7 @@ struct MountParts {
              SupervisorLink the_supervisor, Inheritance* inheritance);
 
   bool is_clustered() const { return facts.shared; }
-  /// A successor continues the mount after a crash. A single-node mount's only ends it (single_node_crash.h).
+  /// A successor continues the mount after a crash. A single-node mount's replaces it (single_node_crash.h).
   bool restarts() const { return supervisor && is_clustered(); }
   /// A signal has started an unmount. That is no phase, because the kernel may refuse it.
   bool is_leaving() const { return leaving.running() != 0; }
@@ -65,7 +65,8 @@ struct MountParts {
   Logger log;
   MountState state;
   SupervisorLink supervisor;
-  std::vector<JobProcess> killed_at_start;  ///< lock holders of an earlier mount that no event has named yet
+  std::vector<JobProcess> killed_at_start;       ///< lock holders of an earlier mount that no event has named yet
+  std::optional<VolumeIdentity> crashed_volume;  ///< set if this mount replaces a crashed one by itself
   std::optional<CrashReport> crash_report;
   Result<KernelTrial> kernel_trial = KernelTrial::run();  ///< forks
   AbortGuard guard;                                       ///< forks, so it comes before all that makes threads

@@ -121,12 +121,16 @@ Task<Result<>> mount_volume(MountParts& mount, Result<bool> clustered) {
   CO_TRY_VOID(co_await stop_left_over_maps(mount));
   // Up to here a signal may simply kill the process, because the cluster does not know it yet.
   CO_TRY_VOID(watch_signals(mount));
+  if (mount.crashed_volume) unblock_mount_signals();
   mount.new_life();
   Result<> begun = co_await mount.life->begin(mount.is_clustered(), false);
   if (begun) {
     mount.volume = {mount.life->filesystem().superblock().uuid, mount.life->filesystem().superblock().lock_table};
     mount.facts = VolumeFacts::of(mount.life->filesystem());
-    begun = co_await outlast_earlier_mounts(mount);
+    if (mount.crashed_volume && mount.crashed_volume->uuid != mount.volume.uuid)
+      begun = fail(ESTALE, "{} now holds another volume; mount it to use that", mount.arguments.device);
+    else
+      begun = co_await outlast_earlier_mounts(mount);
   }
   if (mount.state.is(MountPhase::cancelled)) begun = check_still_wanted(mount);
   if (!begun) {
@@ -179,6 +183,9 @@ Task<Result<>> mount_in_kernel(MountParts& mount) {
   mount.attach_life();
   mount.update_supervisor();
   mount.supervisor.serving();
+  if (mount.crashed_volume)
+    mount.tell_own_event("rejoined", "the volume is mounted again after a crash",
+                         {{"dead_descriptors", nlohmann::json::array()}});
   co_return Result<>{};
 }
 

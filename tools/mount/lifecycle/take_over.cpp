@@ -146,10 +146,7 @@ Task<Result<std::unique_ptr<Predecessor>>> take_over(MountParts& mount, std::uni
   mount.new_life();
   std::unique_ptr<Predecessor> predecessor;
   if (inheritance->crash()) {
-    std::vector<FileDescriptor> pidfds;
-    while (FileDescriptor pidfd = inheritance->descriptor(predecessor_name(pidfds.size())))
-      pidfds.push_back(std::move(pidfd));
-    predecessor = std::make_unique<Predecessor>(mount, std::move(pidfds));
+    predecessor = std::make_unique<Predecessor>(mount, inheritance->predecessors());
     CO_TRY_VOID(restart(mount, *inheritance));
   } else {
     CO_TRY_VOID(co_await continue_upgrade(mount, *inheritance));
