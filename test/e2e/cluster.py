@@ -33,9 +33,16 @@ RECOVERY_SECONDS = 60
 
 
 def wait_until_stopped(pid, name):
+    """A helper thread may be in a call on the process's own mount. Without a reply it can neither stop nor run."""
+    def is_still(thread):
+        try:
+            return b") T " in read(f"{thread}/stat") or b" fuse_" in read(f"{thread}/stack")
+        except (FileNotFoundError, ProcessLookupError):
+            return True
+
     threads = f"/proc/{pid}/task"
-    wait_until(lambda: all(b") T " in read(f"{threads}/{thread}/stat") for thread in os.listdir(threads)),
-               f"{name} stops")
+    wait_until(lambda: b") T " in read(f"/proc/{pid}/stat")
+               and all(is_still(f"{threads}/{thread}") for thread in os.listdir(threads)), f"{name} stops")
 
 
 class Node:
