@@ -56,7 +56,7 @@ Task<void> BackgroundSlots::follow() {
     if (!set && raises && is_frozen && !std::exchange(has_complained_, true))
       context_.log.warning("reads may wait for the thaw, because FUSE's max_background cannot be raised: {}",
                            set.error().describe());
-  } while (is_raised_ || are_scarce());
+  } while (is_raised_ || are_scarce() || markers_.is_awaited());
 }
 
 }  // namespace corral
