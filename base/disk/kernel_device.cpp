@@ -116,6 +116,16 @@ Result<FileDescriptor> open_block_device(const std::string& path, int flags, boo
   }
 }
 
+/// The loop device of an unmounted volume detaches itself at its last close. A call that was under way delays that.
+bool may_detach_soon(const std::string& loop_device, std::chrono::nanoseconds waited) {
+  constexpr std::chrono::milliseconds kLongestCall{500};
+  const std::string name = loop_device.substr(loop_device.rfind('/') + 1);
+  // The attributes disappear when the device is detached.
+  if (waited >= kLongestAfterlife || first_line("/sys/block/" + name + "/loop/autoclear") == "0") return false;
+  return waited < kLongestCall ||
+         describe_users(FileDescriptor(open(loop_device.c_str(), O_PATH | O_CLOEXEC)).get()).empty();
+}
+
 Result<> lock_file(const std::string& path, int descriptor, StorageOptions options) {
   const bool shared = options.read_only || options.shared_file;
   const auto give_up = std::chrono::steady_clock::now() + kLongestAfterlife;
@@ -125,9 +135,12 @@ Result<> lock_file(const std::string& path, int descriptor, StorageOptions optio
       return in_use(path, descriptor);
     std::this_thread::sleep_for(kAfterlifeCheck);
   }
-  std::string loop_device = find_loop_device(descriptor);
-  if (!shared && !loop_device.empty())
-    return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
+  const auto began = std::chrono::steady_clock::now();
+  for (std::string loop_device; !shared && !(loop_device = find_loop_device(descriptor)).empty();) {
+    if (!may_detach_soon(loop_device, std::chrono::steady_clock::now() - began))
+      return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
+    std::this_thread::sleep_for(kAfterlifeCheck);
+  }
   return {};
 }
 

@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """A mount point never shows the directory beneath it, from a crash until a successful mount or an explicit umount."""
 
+import concurrent.futures
 import errno
 import os
 import subprocess
@@ -26,6 +27,11 @@ print(looks, bare)
 """
 # mount.corral refuses these options after it has dealt with the dead mount, and before it opens the device.
 REFUSED = ("-o", "lockproto=lock_nolock,oncrash=restart")
+
+
+def is_locked(path):
+    with open("/proc/locks") as locks:
+        return any("FLOCK" in line and f":{os.stat(path).st_ino} " in line for line in locks)
 
 
 class Remount(unittest.TestCase):
@@ -178,6 +184,17 @@ class Remount(unittest.TestCase):
         self.volume.mount()
         self.assert_never_bare(watcher)
         self.assert_back_and_unmount()
+
+    def test_a_loop_device_that_is_about_to_detach(self):
+        self.volume.mount()
+        device = run("losetup", "-nO", "NAME", "-j", self.volume.image).stdout.strip()
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            with open(device, "rb"):
+                self.kill()
+                mounting = pool.submit(self.volume.mount)
+                wait_until(lambda: mounting.done() or is_locked(self.volume.image), "the mount opens the image")
+            mounting.result()
+        run("umount", self.root)
 
     def test_remount_option(self):
         self.crash()
