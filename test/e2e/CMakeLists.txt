@@ -1,13 +1,17 @@
-# corral_e2e(NAME SCRIPT BLOCK_SIZE [ON_DISK] [PARTS count] [WITHOUT_IO_URING test...]): real mounts on this machine.
+# corral_e2e(NAME SCRIPT BLOCK_SIZE [ON_DISK] [OWN_PROCESSES] [PARTS count] [WITHOUT_IO_URING test...]): real mounts.
 # Clusters mostly wait, so many of these tests run at once, each with its own network and with its images on a tmpfs.
 # ON_DISK: the images are on the filesystem of /tmp, because the test is about real I/O.
+# OWN_PROCESSES: /proc shows no other test's processes.
 # PARTS: the script's tests are divided among e2e_NAME.1, e2e_NAME.2 and so on.
 # WITHOUT_IO_URING: only these tests run, as on a host that forbids io_uring.
 function(corral_e2e name script block_size)
-  cmake_parse_arguments(ARG "ON_DISK" "PARTS" "WITHOUT_IO_URING" ${ARGN})
+  cmake_parse_arguments(ARG "ON_DISK;OWN_PROCESSES" "PARTS" "WITHOUT_IO_URING" ${ARGN})
   set(launcher --own-network)
   if(NOT ARG_ON_DISK)
     list(APPEND launcher --in-memory)
+  endif()
+  if(ARG_OWN_PROCESSES)
+    list(APPEND launcher --own-processes)
   endif()
   if(ARG_WITHOUT_IO_URING)
     list(APPEND launcher ${CMAKE_SOURCE_DIR}/test/support/without-io-uring)
@@ -50,7 +54,7 @@ corral_e2e(coherence       coherence.py 4096)
 corral_e2e(sharing         sharing.py   4096)
 corral_e2e(single_node_files single_node_files.py 4096)
 corral_e2e(independence    independence.py 4096)
-corral_e2e(incidents       incidents.py 4096 PARTS 3)
+corral_e2e(incidents       incidents.py 4096 OWN_PROCESSES PARTS 3)
 corral_e2e(own_calls       own_calls.py 4096)
 corral_e2e(killed_calls killed_calls.py 4096)
 corral_e2e(killed_callers  killed_callers.py 4096)
