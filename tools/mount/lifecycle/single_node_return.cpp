@@ -7,8 +7,8 @@
 #include <sys/sysmacros.h>
 
 #include "base/disk/device_users.h"
-#include "base/disk/open_device.h"
 #include "base/filesystem_users.h"
+#include "dlm/cluster/access/volume_gate.h"
 #include "tools/mount/dead_mount.h"
 #include "tools/mount/lock_holders.h"
 
@@ -46,9 +46,9 @@ Result<> keep_covered(const MountArguments& arguments, KernelMount::DeviceNumber
 }
 
 Task<Result<>> try_device(EventLoop& loop, const MountArguments& arguments) {
-  CO_TRY(const auto device,
-         co_await open_device(loop, arguments.device, {.read_only = arguments.filesystem.read_only}));
-  co_await device->close();
+  const cluster::Purpose purpose = arguments.filesystem.read_only ? cluster::Purpose::read : cluster::Purpose::write;
+  CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, purpose));
+  co_await opened.device->close();
   co_return Result<>{};
 }
 
