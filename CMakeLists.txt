@@ -28,10 +28,10 @@ set_source_files_properties(base/format_library.cpp base/ondisk/linux_layout_che
 set_source_files_properties(fs/fuse/running_requests.cpp fs/fuse/waiting_requests.cpp PROPERTIES
   SKIP_UNITY_BUILD_INCLUSION ON)
 if(CORRAL_PACKAGE)
-  set_source_files_properties(base/host_names.cpp PROPERTIES COMPILE_DEFINITIONS CORRAL_STATIC)
+  set_source_files_properties(base/process/host_names.cpp PROPERTIES COMPILE_DEFINITIONS CORRAL_STATIC)
 endif()
 
-# The libraries. test/layers.py checks that their includes point one way.
+# The libraries. test/lint/layers.py checks that their includes point one way.
 corral_module(base    WITHOUT disk ondisk LINKS corral_formatting Threads::Threads)
 corral_module(ondisk  IN base/ondisk USES base)
 corral_module(disk    IN base/disk USES base LINKS PkgConfig::uring corral_libiscsi Boost::headers Threads::Threads)
@@ -43,11 +43,11 @@ corral_module(fsck    IN fs/fsck USES base ondisk disk journal offline cluster)
 corral_module(fs      IN fs/core USES base ondisk disk journal offline)
 corral_module(scrub   IN fs/scrub USES base ondisk disk journal fs fsck)
 corral_module(fence   USES base disk offline cluster)
-corral_module(control IN tools/control USES base disk LINKS nlohmann_json::nlohmann_json)
+corral_module(control IN fs/control USES base disk LINKS nlohmann_json::nlohmann_json)
 corral_module(node    IN fs/node USES base disk journal offline cluster dlm fence fs LINKS nlohmann_json::nlohmann_json)
 corral_module(fuse    IN fs/fuse USES base ondisk disk journal fs dlm LINKS nlohmann_json::nlohmann_json)
-corral_module(services IN tools/services USES base disk fs cluster dlm node)
-corral_module(mount   IN tools/mount USES base ondisk disk journal fs cluster fence fsck scrub node fuse control services LINKS PkgConfig::fuse3)
+corral_module(services IN fs/services USES base disk fs cluster dlm node)
+corral_module(mount   IN fs/mount USES base ondisk disk journal fs cluster fence fsck scrub node fuse control services LINKS PkgConfig::fuse3)
 include(tools/cmake/commit.cmake)
 
 add_subdirectory(tools)

@@ -1,5 +1,5 @@
 /// Counts the threads, processes and descriptors that the system has refused. The code that wanted one tries again
-/// later, so only these counts can explain the delay (tools/mount/shortage_watch.h).
+/// later, so only these counts can explain the delay (fs/mount/host/shortage_watch.h).
 #pragma once
 
 #include <atomic>

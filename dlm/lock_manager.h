@@ -12,10 +12,10 @@
 #include <string>
 #include <unordered_map>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/log.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "dlm/cluster/net/link.h"
 #include "dlm/engine.h"
 

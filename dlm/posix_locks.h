@@ -12,9 +12,9 @@
 #include <memory>
 #include <optional>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "dlm/lock_manager.h"
 
 namespace corral::dlm {

@@ -4,8 +4,8 @@
 
 #include <string>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fence/fencing.h"
 
 namespace corral {

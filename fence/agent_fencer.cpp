@@ -5,7 +5,7 @@
 #include <utility>
 
 #include "base/disk/device_identity.h"
-#include "base/trusted_program.h"
+#include "base/process/trusted_program.h"
 #include "dlm/cluster/area/settings.h"
 #include "fence/acknowledgement.h"
 

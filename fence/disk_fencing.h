@@ -8,6 +8,7 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/disk/device.h"
 #include "base/disk/reservation.h"
@@ -15,7 +16,6 @@
 #include "base/log.h"
 #include "base/random.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/observation.h"
 #include "fence/reservation_fencer.h"

@@ -8,13 +8,13 @@
 #include <memory>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/disk/write_gate.h"
 #include "base/fnv.h"
 #include "base/log.h"
-#include "base/program_runner.h"
+#include "base/process/program_runner.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "base/watchdog.h"
 #include "dlm/cluster/access/clone_detector.h"
 #include "dlm/cluster/area/area.h"

@@ -14,7 +14,7 @@
 #include <memory>
 #include <vector>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fence/fencing.h"
 #include "fence/joined_disk.h"
 

@@ -10,7 +10,7 @@
 #include <filesystem>
 #include <string>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "fence/storage_check.h"
 
 namespace corral {

@@ -17,7 +17,7 @@
 /// on its way meanwhile, and nothing goes on unless the node is still certain of its membership afterwards.
 #pragma once
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fence/fencing.h"
 #include "fence/reserved_disk.h"
 

@@ -5,9 +5,9 @@
 #include <utility>
 #include <vector>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/bad_sectors.h"
 #include "base/disk/shared_disks.h"
+#include "base/memory/aligned_buffer.h"
 #include "dlm/cluster/timing.h"
 
 namespace corral {

@@ -5,7 +5,7 @@
 
 #include <ifaddrs.h>
 
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 #include "dlm/cluster/net/address.h"
 #include "fence/reservation_fencer.h"
 

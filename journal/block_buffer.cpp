@@ -7,8 +7,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/aligned_buffer.h"
 #include "base/check.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/sanitizers.h"
 
 namespace corral {

@@ -5,7 +5,7 @@
 #include <cstring>
 
 #include "base/disk/bad_sectors.h"
-#include "base/memory_reserve.h"
+#include "base/memory/memory_reserve.h"
 
 namespace corral {
 

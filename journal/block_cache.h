@@ -23,13 +23,13 @@
 #include <boost/smart_ptr/intrusive_ptr.hpp>
 #include <boost/smart_ptr/intrusive_ref_counter.hpp>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "journal/block_buffer.h"
 #include "journal/live_blocks.h"
 

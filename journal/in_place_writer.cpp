@@ -4,7 +4,7 @@
 #include <cstring>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/layout.h"
 
 namespace corral {

@@ -3,8 +3,8 @@
 
 #include <span>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/log_reader.h"
 #include "journal/log_scan.h"
 

@@ -27,12 +27,12 @@
 #include <span>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "journal/block_cache.h"
 #include "journal/journal_map.h"
 #include "journal/log_format.h"

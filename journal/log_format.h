@@ -6,11 +6,11 @@
 #include <span>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/disk/device.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/block_cache.h"
 #include "journal/journal_map.h"
 

@@ -4,7 +4,7 @@
 #include <optional>
 #include <span>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/validate.h"
 
 namespace corral {

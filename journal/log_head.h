@@ -3,10 +3,10 @@
 
 #include <cstdint>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/log_format.h"
 #include "journal/log_reader.h"
 

@@ -7,12 +7,12 @@
 #include <deque>
 #include <span>
 
-#include "base/aligned_buffer.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/disk/device.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "journal/journal_map.h"
 
 namespace corral {

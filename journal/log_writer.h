@@ -5,9 +5,9 @@
 #include <cstdint>
 #include <span>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/journal_map.h"
 #include "journal/log_format.h"
 

@@ -5,7 +5,7 @@
 #include <optional>
 #include <utility>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/statfs_file.h"
 #include "base/ondisk/validate.h"
 #include "journal/in_place_writer.h"

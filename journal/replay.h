@@ -18,10 +18,10 @@
 #include <optional>
 #include <span>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/log.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/log_head.h"
 #include "journal/log_scan.h"
 

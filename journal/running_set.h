@@ -7,9 +7,9 @@
 #include <set>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "journal/block_cache.h"
 
 namespace corral {

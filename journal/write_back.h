@@ -15,9 +15,9 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "journal/block_cache.h"
 #include "journal/log_format.h"
 

@@ -10,9 +10,9 @@ corral_module(simulated USES disk cluster SOURCES support/disk_image.cpp support
 corral_precompiled(corral_precompiled_tests HEADERS ${CORRAL_COMMON_HEADERS} [["test/support/catch.h"]]
   LINKS Catch2::Catch2 corral_formatting OPTIONS ${CORRAL_TEST_OPTIONS})
 
-corral_add_test(harness ${CMAKE_CURRENT_SOURCE_DIR}/harness-test $<TARGET_FILE:test_ondisk>)
+corral_add_test(harness ${CMAKE_CURRENT_SOURCE_DIR}/harness/harness-test $<TARGET_FILE:test_ondisk>)
 if(NOT CORRAL_SANITIZE)
-  corral_add_test(runner python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/runner_test.py ${CMAKE_BINARY_DIR})
+  corral_add_test(runner python3 -B ${CMAKE_CURRENT_SOURCE_DIR}/harness/runner_test.py ${CMAKE_BINARY_DIR})
   set_tests_properties(runner PROPERTIES TIMEOUT 600)
 endif()
 
@@ -33,7 +33,7 @@ target_sources(test_cluster PRIVATE support/simulated_cluster.cpp)
 corral_add_test(test_cluster_sim test_cluster "[sim]")
 set_tests_properties(test_cluster_sim PROPERTIES LABELS sim TIMEOUT 900)
 corral_test(test_dlm     dlm     USES dlm cluster base)
-corral_test(test_control tools/control USES input mount control offline disk base LINKS CLI11::CLI11)
+corral_test(test_control fs/control USES input mount control offline disk base LINKS CLI11::CLI11)
 foreach(source cluster/locks_command cluster/top_command insight/activity_text insight/screen_text mounts answer_deadline)
   target_sources(test_control PRIVATE ${CMAKE_SOURCE_DIR}/tools/corral/${source}.cpp)
 endforeach()
@@ -46,8 +46,8 @@ corral_test(test_image   tools/image   GOLDEN USES simulated image mkfs fsck fs 
 corral_test(test_doctor  tools/doctor  USES doctor cluster disk base LINKS nlohmann_json::nlohmann_json)
 corral_test(test_fs      fs/core      GOLDEN USES simulated mkfs fs offline journal disk ondisk base)
 corral_test(test_fuse    fs/fuse    USES simulated mkfs fuse fs journal disk ondisk base)
-corral_test(test_mount   tools/mount   USES simulated mkfs mount fs journal disk ondisk base)
-corral_test(test_services tools/services USES simulated mkfs services fs journal disk ondisk base)
+corral_test(test_mount   fs/mount   USES simulated mkfs mount fs journal disk ondisk base)
+corral_test(test_services fs/services USES simulated mkfs services fs journal disk ondisk base)
 corral_test(test_mkfs    tools/mkfs    USES simulated mkfs disk ondisk base)
 
 # A mounted filesystem on a simulated disk; CORRAL_SEED, CORRAL_SEEDS and CORRAL_CUTS choose what is tried.

@@ -9,8 +9,8 @@
 #include <nlohmann/json.hpp>
 #include <unistd.h>
 
+#include "base/async/event_loop.h"
 #include "base/counted.h"
-#include "base/event_loop.h"
 #include "base/quoted.h"
 #include "dlm/cluster/access/vacancy_watch.h"
 #include "dlm/cluster/access/volume_gate.h"

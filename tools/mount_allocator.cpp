@@ -1,11 +1,11 @@
-/// Retries the allocations of mount.corral that the kernel refuses (base/memory_reserve.h).
+/// Retries the allocations of mount.corral that the kernel refuses (base/memory/memory_reserve.h).
 ///
 /// The linker's option --wrap sends all calls of these functions here, also those of operator new and of the static
 /// libraries. A new_handler would miss the aligned buffers, libiscsi and OpenSSL.
 #include <cerrno>
 #include <cstddef>
 
-#include "base/memory_reserve.h"
+#include "base/memory/memory_reserve.h"
 
 namespace corral {
 

@@ -2,8 +2,8 @@
 
 #include <algorithm>
 
-#include "base/aligned_buffer.h"
 #include "base/check.h"
+#include "base/memory/aligned_buffer.h"
 
 namespace corral {
 

@@ -20,8 +20,8 @@
 #include <span>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral {
 

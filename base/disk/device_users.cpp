@@ -14,11 +14,11 @@
 
 #include "base/deleted_mark.h"
 #include "base/disk/iscsi/iscsi_name.h"
-#include "base/filesystem_users.h"
 #include "base/first_line.h"
-#include "base/lock_table.h"
 #include "base/mount_table.h"
-#include "base/process_state.h"
+#include "base/process/filesystem_users.h"
+#include "base/process/lock_table.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

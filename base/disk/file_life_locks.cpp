@@ -14,7 +14,7 @@
 
 #include "base/disk/byte_lock.h"
 #include "base/disk/device_users.h"
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

@@ -7,8 +7,8 @@
 #include <cstdint>
 #include <functional>
 
+#include "base/async/sync.h"
 #include "base/disk/forwarding_device.h"
-#include "base/sync.h"
 
 namespace corral {
 

@@ -3,8 +3,8 @@
 #include <algorithm>
 #include <vector>
 
-#include "base/aligned_buffer.h"
-#include "base/sync.h"
+#include "base/async/sync.h"
+#include "base/memory/aligned_buffer.h"
 
 namespace corral {
 

@@ -18,7 +18,6 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/block_geometry.h"
 #include "base/disk/device_users.h"
 #include "base/disk/dm/underlying_disks.h"
@@ -29,6 +28,7 @@
 #include "base/disk/scsi/tgt.h"
 #include "base/disk/transfer_check.h"
 #include "base/first_line.h"
+#include "base/memory/aligned_buffer.h"
 
 namespace corral {
 

@@ -6,14 +6,14 @@
 #include <optional>
 #include <string>
 
+#include "base/async/event_loop.h"
+#include "base/async/helper_threads.h"
+#include "base/async/sync.h"
 #include "base/disk/file_life_locks.h"
 #include "base/disk/io/io_queue.h"
 #include "base/disk/reservation.h"
 #include "base/disk/storage_device.h"
-#include "base/event_loop.h"
 #include "base/file_descriptor.h"
-#include "base/helper_threads.h"
-#include "base/sync.h"
 
 namespace corral {
 

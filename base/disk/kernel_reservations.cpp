@@ -11,7 +11,7 @@
 #include "base/disk/multipath/multipath_reservations.h"
 #include "base/disk/part_reservations.h"
 #include "base/first_line.h"
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 
 namespace corral {
 

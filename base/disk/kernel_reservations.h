@@ -5,8 +5,8 @@
 #include <memory>
 #include <string>
 
+#include "base/async/event_loop.h"
 #include "base/disk/reservation.h"
-#include "base/event_loop.h"
 
 namespace corral {
 

@@ -4,8 +4,8 @@
 #include <memory>
 #include <string>
 
+#include "base/async/event_loop.h"
 #include "base/disk/storage_device.h"
-#include "base/event_loop.h"
 
 namespace corral {
 

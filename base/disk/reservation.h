@@ -21,9 +21,9 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 
 namespace corral {
 

@@ -8,8 +8,8 @@
 #include <functional>
 #include <utility>
 
+#include "base/async/sync.h"
 #include "base/disk/forwarding_device.h"
-#include "base/sync.h"
 
 namespace corral {
 

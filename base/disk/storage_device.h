@@ -5,8 +5,8 @@
 #include <string>
 #include <utility>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
-#include "base/task.h"
 
 namespace corral {
 

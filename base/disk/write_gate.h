@@ -6,8 +6,8 @@
 #include <optional>
 #include <utility>
 
+#include "base/async/sync.h"
 #include "base/disk/forwarding_device.h"
-#include "base/sync.h"
 
 namespace corral {
 

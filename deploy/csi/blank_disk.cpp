@@ -6,8 +6,8 @@
 #include <fcntl.h>
 #include <sys/file.h>
 
-#include "base/aligned_buffer.h"
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
+#include "base/memory/aligned_buffer.h"
 #include "deploy/csi/status.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "journal/offline/volume_reader.h"

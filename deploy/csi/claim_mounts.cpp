@@ -15,7 +15,7 @@
 #include "base/check.h"
 #include "deploy/csi/shared_volume.h"
 #include "deploy/csi/status.h"
-#include "tools/control/control_socket.h"
+#include "fs/control/control_socket.h"
 
 namespace corral::csi {
 

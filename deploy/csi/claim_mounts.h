@@ -16,8 +16,8 @@
 
 #include "base/log.h"
 #include "base/mount_table.h"
+#include "base/process/victims.h"
 #include "base/result.h"
-#include "base/victims.h"
 
 namespace corral::csi {
 

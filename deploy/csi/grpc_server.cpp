@@ -18,7 +18,7 @@
 
 #include "base/file_descriptor.h"
 #include "base/quoted.h"
-#include "tools/control/unix_address.h"
+#include "fs/control/unix_address.h"
 
 namespace corral::csi {
 

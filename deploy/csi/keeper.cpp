@@ -5,8 +5,8 @@
 #include "deploy/csi/claims.h"
 #include "deploy/csi/files.h"
 #include "deploy/csi/status.h"
-#include "tools/control/mount_holds.h"
-#include "tools/control/unix_address.h"
+#include "fs/control/mount_holds.h"
+#include "fs/control/unix_address.h"
 
 namespace corral::csi {
 

@@ -2,7 +2,7 @@
 ///
 /// The locks belong to one open file description. A fenced mount does not rejoin until that is closed (invariant 13),
 /// and the keeper closes it only after it has revoked all access to the exclusive claims. A killed keeper closes it too
-/// early, so the mount also has a rejoin hold (tools/control/mount_holds.h) while a pod can reach such a claim.
+/// early, so the mount also has a rejoin hold (fs/control/mount_holds.h) while a pod can reach such a claim.
 ///
 /// lockholders=kill would kill a process that has the file open, and rejoin too early. The description is therefore
 /// parked in the queue of a socket (SCM_RIGHTS in unix(7)), where it is in no descriptor table. The keeper only holds
@@ -12,7 +12,7 @@
 #include <optional>
 #include <string>
 
-#include "base/descriptor_message.h"
+#include "base/process/descriptor_message.h"
 #include "deploy/csi/published_claims.h"
 #include "deploy/csi/shared_volume.h"
 

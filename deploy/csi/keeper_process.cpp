@@ -15,8 +15,8 @@
 #include "deploy/csi/keeper.h"
 #include "deploy/csi/ownership.h"
 #include "deploy/csi/status.h"
-#include "tools/control/mount_holds.h"
-#include "tools/control/unix_address.h"
+#include "fs/control/mount_holds.h"
+#include "fs/control/unix_address.h"
 
 namespace corral::csi {
 

@@ -13,7 +13,7 @@
 #include "deploy/csi/files.h"
 #include "deploy/csi/keeper.h"
 #include "deploy/csi/status.h"
-#include "tools/control/mount_holds.h"
+#include "fs/control/mount_holds.h"
 
 namespace corral::csi {
 

@@ -11,9 +11,9 @@
 #include "base/fnv.h"
 #include "deploy/csi/blank_disk.h"
 #include "deploy/csi/status.h"
-#include "tools/control/control_client.h"
-#include "tools/control/control_socket.h"
-#include "tools/control/mount_holds.h"
+#include "fs/control/control_client.h"
+#include "fs/control/control_socket.h"
+#include "fs/control/mount_holds.h"
 
 namespace corral::csi {
 

@@ -4,7 +4,7 @@
 #include <set>
 #include <thread>
 
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 #include "deploy/csi/claim_mounts.h"
 
 namespace corral::csi {

@@ -7,9 +7,9 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/member.h"
 #include "dlm/cluster/timing.h"
 

@@ -10,9 +10,9 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "base/sync.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/area_scanner.h"
 #include "dlm/cluster/fencer.h"

@@ -146,7 +146,7 @@ static void end(int h, int how) {
 static int has_sent(int h) {
   return now.claim_step[h] || now.record[h] || now.free_step[h] || now.replay_step[h] == 2 || has(now.flying, me(h));
 }
-/* The next life begins when all that the one before had sent has been answered (tools/mount/mount_life.h). */
+/* The next life begins when all that the one before had sent has been answered (fs/mount/incarnation/mount_life.h). */
 static int can_begin_anew(int h) {
   return !runs(h) && now.nth[h] + 1 < LIVES_OF_HOST && !has_sent(h);
 }

@@ -9,8 +9,8 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 
 namespace corral {

@@ -24,9 +24,9 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/ondisk/endian.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/attributes/extended_attributes.h"
 #include "fs/core/inode.h"
 #include "fs/core/space/allocator.h"

@@ -11,9 +11,9 @@
 /// membership loses none.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/ondisk/dinode_times.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 
 namespace corral {

@@ -7,13 +7,13 @@
 #include <optional>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/disk/flush_saver.h"
 #include "base/log.h"
 #include "base/ondisk/validate.h"
 #include "base/random.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/attributes/extended_attributes.h"
 #include "fs/core/data/file_data.h"
 #include "fs/core/data/metadata_tree.h"

@@ -10,8 +10,8 @@
 #include <cstddef>
 #include <vector>
 
-#include "base/sync.h"
-#include "base/task.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/volume.h"
 

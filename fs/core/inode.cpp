@@ -4,8 +4,8 @@
 
 #include <sys/stat.h>
 
-#include "base/memory_lock.h"
-#include "base/memory_reserve.h"
+#include "base/memory/memory_lock.h"
+#include "base/memory/memory_reserve.h"
 #include "base/ondisk/dinode_times.h"
 #include "base/ondisk/project.h"
 #include "base/ondisk/validate.h"

@@ -10,7 +10,7 @@
 #include <dirent.h>
 #include <sys/stat.h>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/file_tree.h"
 #include "base/ondisk/new_journal.h"
 #include "fs/core/space/shared_totals.h"

@@ -10,8 +10,8 @@
 #include <cstdint>
 #include <stop_token>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/filesystem.h"
 
 namespace corral {

@@ -9,8 +9,8 @@
 
 #include <cstdint>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/operations/attribute_operations.h"
 #include "fs/core/operations/file_operations.h"
 #include "fs/core/operations/kernel_inodes.h"

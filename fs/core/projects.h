@@ -16,10 +16,10 @@
 #include <string>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/ondisk/project.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/names/directory_entry.h"
 

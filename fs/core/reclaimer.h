@@ -17,9 +17,9 @@
 #include <span>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 
 namespace corral {

@@ -2,9 +2,9 @@
 /// and project usage, and serves the root's attributes while a dead node holds its glock.
 #pragma once
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/locks/lock_space.h"
 #include "journal/replay.h"
 

@@ -4,8 +4,8 @@
 #include <functional>
 #include <span>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/inode.h"
 #include "fs/core/volume.h"

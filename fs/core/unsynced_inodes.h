@@ -11,9 +11,9 @@
 #include <unordered_map>
 #include <utility>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/strong.h"
-#include "base/sync.h"
-#include "base/task.h"
 
 namespace corral {
 

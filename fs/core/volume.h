@@ -6,12 +6,12 @@
 #include <optional>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/disk/device.h"
 #include "base/log.h"
 #include "base/ondisk/geometry.h"
 #include "base/random.h"
-#include "base/task.h"
 #include "fs/core/damage_reports.h"
 #include "fs/core/locks/glock.h"
 #include "fs/core/mount_options.h"

@@ -4,10 +4,10 @@
 #include <map>
 #include <set>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 
 namespace corral {
 

@@ -9,10 +9,10 @@
 
 #include <fmt/format.h>
 
+#include "base/async/task.h"
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/fsck/findings.h"
 
 namespace corral::fsck {

@@ -4,7 +4,7 @@
 #include <array>
 #include <optional>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/text_field.h"
 #include "dlm/cluster/area/area.h"
 #include "journal/offline/volume_reader.h"

@@ -13,10 +13,10 @@
 #include <unordered_map>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/disk/device.h"
-#include "base/sync.h"
-#include "base/task.h"
+#include "base/memory/aligned_buffer.h"
 
 namespace corral::fsck {
 

@@ -6,7 +6,7 @@
 #include <cstdint>
 #include <list>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/fuse/kernel/channel.h"
 
 namespace corral {

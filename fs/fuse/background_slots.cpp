@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "base/memory_reserve.h"
+#include "base/memory/memory_reserve.h"
 #include "fs/core/frozen_changes.h"
 
 namespace corral {

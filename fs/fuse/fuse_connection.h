@@ -12,7 +12,7 @@
 #include <string>
 #include <vector>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "fs/fuse/background_slots.h"
 #include "fs/fuse/dispatcher.h"
 #include "fs/fuse/kernel/request_throttle.h"

@@ -11,7 +11,7 @@
 
 #include <cstdint>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/fuse/requests/request_context.h"
 
 namespace corral {

@@ -21,8 +21,8 @@
 #include <unordered_map>
 #include <vector>
 
-#include "base/cancellation_token.h"
-#include "base/sync.h"
+#include "base/async/cancellation_token.h"
+#include "base/async/sync.h"
 #include "fs/fuse/kernel/channel.h"
 #include "fs/fuse/kernel/kernel_control.h"
 

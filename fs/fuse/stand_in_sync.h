@@ -1,4 +1,4 @@
-/// Does the work of SYNCFS for a kernel that sends none. tools/mount/sync_device.h calls it when sync(2) or syncfs(2)
+/// Does the work of SYNCFS for a kernel that sends none. fs/mount/host/sync_device.h calls it when sync(2) or syncfs(2)
 /// has started the write-back of all dirty pages.
 ///
 /// Before Linux 6.16 those calls do not wait for that write-back, because a page counts as clean once it is copied

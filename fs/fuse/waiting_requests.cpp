@@ -4,7 +4,7 @@
 
 #include <fcntl.h>
 
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 #include "fs/fuse/running_requests.h"
 
 namespace corral {

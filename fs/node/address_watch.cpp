@@ -8,7 +8,7 @@
 #include <linux/rtnetlink.h>
 #include <sys/socket.h>
 
-#include "base/helper_threads.h"
+#include "base/async/helper_threads.h"
 #include "dlm/cluster/net/address.h"
 #include "fs/node/host_addresses.h"
 

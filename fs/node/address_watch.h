@@ -7,10 +7,10 @@
 #include <memory>
 #include <vector>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
+#include "base/async/sync.h"
 #include "base/file_descriptor.h"
 #include "base/log.h"
-#include "base/sync.h"
 #include "dlm/cluster/area/area_format.h"
 
 namespace corral {

@@ -9,7 +9,7 @@
 
 #include "base/check.h"
 #include "base/disk/device_identity.h"
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 #include "dlm/cluster/access/device_change.h"
 #include "dlm/cluster/membership/clock_difference.h"
 #include "dlm/cluster/net/address.h"

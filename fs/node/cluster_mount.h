@@ -8,8 +8,8 @@
 #include <string>
 #include <vector>
 
-#include "base/event_loop.h"
-#include "base/spawned_programs.h"
+#include "base/async/event_loop.h"
+#include "base/process/spawned_programs.h"
 #include "dlm/cluster/access/tls_clone_detector.h"
 #include "dlm/cluster/net/tls_links.h"
 #include "fence/fencing.h"

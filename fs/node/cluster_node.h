@@ -31,10 +31,10 @@
 #include <set>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/disk/write_gate.h"
 #include "base/log.h"
 #include "base/random.h"
-#include "base/sync.h"
 #include "dlm/cluster/membership.h"
 #include "dlm/lock_manager.h"
 #include "fs/core/filesystem.h"

@@ -24,7 +24,7 @@
 #include <optional>
 #include <unordered_map>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "dlm/lock_manager.h"
 #include "fs/core/locks/lock_space.h"
 #include "fs/core/locks/peers.h"

@@ -10,8 +10,8 @@
 #include <map>
 #include <optional>
 
+#include "base/async/sync.h"
 #include "base/log.h"
-#include "base/sync.h"
 #include "dlm/cluster/net/link.h"
 #include "fs/core/locks/peers.h"
 #include "fs/node/dlm_lock_space.h"

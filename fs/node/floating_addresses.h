@@ -1,7 +1,7 @@
 /// The addresses that services have on this host at the moment. A node must not take them for its own.
 ///
 /// A service's guard records each address in a file before it adds the address, and deletes the file after it has
-/// removed the address (tools/services/service_addresses.h). Each line has an address with its prefix length, and an
+/// removed the address (fs/services/service_addresses.h). Each line has an address with its prefix length, and an
 /// interface.
 #pragma once
 

@@ -4,7 +4,8 @@
 ///
 /// Exit status 0: the node is sound; a number from 0 to 100 on the first line of output says how much so. Anything
 /// else, and taking longer than the interval, is a failure. After as many failures in a row as the settings say the
-/// health is 0, until the program succeeds again. A program that is refused (base/trusted_program.h) has failed too.
+/// health is 0, until the program succeeds again. A program that is refused (base/process/trusted_program.h) has failed
+/// too.
 #pragma once
 
 #include <cstdint>
@@ -12,9 +13,9 @@
 #include <optional>
 #include <string>
 
+#include "base/async/sync.h"
 #include "base/log.h"
-#include "base/program_runner.h"
-#include "base/sync.h"
+#include "base/process/program_runner.h"
 #include "dlm/cluster/area/area_format.h"
 
 namespace corral {

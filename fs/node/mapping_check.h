@@ -10,9 +10,9 @@
 
 #include <span>
 
+#include "base/async/event_loop.h"
 #include "base/disk/dm/mapping_guard.h"
 #include "base/disk/dm/volume_mapping.h"
-#include "base/event_loop.h"
 #include "base/log.h"
 #include "dlm/cluster/area/area.h"
 #include "journal/offline/volume_reader.h"

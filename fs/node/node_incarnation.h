@@ -7,8 +7,8 @@
 #include <set>
 #include <string>
 
+#include "base/async/sync.h"
 #include "base/log.h"
-#include "base/sync.h"
 #include "dlm/cluster/membership.h"
 #include "dlm/lock_manager.h"
 

@@ -20,7 +20,7 @@ struct NodeSettings {
   std::string name;                    ///< the host's name
   std::vector<std::string> addresses;  ///< IPv4 or IPv6; else all that the host has, loopback excepted
   std::uint16_t port = 0;              ///< TCP; else the cluster's, or the next free one
-  bool maps_files = false;  ///< its host may read and write files as block devices (tools/mount/mapped_files.h)
+  bool maps_files = false;  ///< its host may read and write files as block devices (fs/mount/host/mapped_files.h)
   RecoveryHook recovery_hook{};
   bool operator==(const NodeSettings&) const = default;
 };

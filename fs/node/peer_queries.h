@@ -14,7 +14,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/node/cluster_node.h"
 
 namespace corral {

@@ -8,8 +8,8 @@
 #include <sys/vfs.h>
 #include <unistd.h>
 
+#include "base/process/trusted_program.h"
 #include "base/quoted.h"
-#include "base/trusted_program.h"
 
 namespace corral {
 

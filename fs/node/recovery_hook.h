@@ -10,7 +10,7 @@
 #include <string>
 
 #include "base/log.h"
-#include "base/program_runner.h"
+#include "base/process/program_runner.h"
 #include "fs/node/node_settings.h"
 
 namespace corral {

@@ -1,5 +1,5 @@
 /// What a recovery took, phase by phase, for people and for programs: one JSON object in the log, and for the hooks
-/// (tools/mount/event_hooks.h).
+/// (fs/mount/events/event_hooks.h).
 ///
 ///     suspicion      from the last heartbeat to its being late
 ///     decision       from there to the command to fence

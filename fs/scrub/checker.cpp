@@ -3,8 +3,8 @@
 #include <dirent.h>
 #include <sys/stat.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/bad_sectors.h"
+#include "base/memory/aligned_buffer.h"
 #include "fs/fsck/dinode_mend.h"
 #include "fs/fsck/inode_checks.h"
 #include "fs/scrub/inode_repair.h"

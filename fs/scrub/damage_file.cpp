@@ -2,8 +2,8 @@
 
 #include <sys/stat.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/bad_sectors.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/quoted.h"
 
 namespace corral::scrub {

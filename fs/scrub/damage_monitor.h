@@ -9,7 +9,7 @@
 #include <map>
 #include <set>
 
-#include "base/cancellation_token.h"
+#include "base/async/cancellation_token.h"
 #include "fs/scrub/checker.h"
 #include "fs/scrub/damage_file.h"
 #include "fs/scrub/held_directory.h"

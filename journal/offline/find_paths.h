@@ -5,8 +5,8 @@
 #include <set>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {

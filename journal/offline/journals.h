@@ -7,9 +7,9 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/log.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/journal_map.h"
 #include "journal/offline/volume_reader.h"
 #include "journal/replay.h"

@@ -5,10 +5,10 @@
 #include <map>
 #include <span>
 
-#include "base/aligned_buffer.h"
+#include "base/async/task.h"
 #include "base/log.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {

@@ -8,9 +8,9 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {

@@ -2,9 +2,9 @@
 /// yet, which stands in its statfs_changeN.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/log.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {

@@ -11,14 +11,14 @@
 #include <string_view>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/async/task.h"
 #include "base/disk/device.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/layout.h"
 #include "base/ondisk/validate.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 
 namespace corral {
 

@@ -3,9 +3,9 @@
 /// volume is then intact, and a repair would discard everything past the end of the device.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral {
 

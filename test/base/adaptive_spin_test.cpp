@@ -1,4 +1,4 @@
-#include "base/adaptive_spin.h"
+#include "base/async/adaptive_spin.h"
 
 #include "test/support/catch.h"
 

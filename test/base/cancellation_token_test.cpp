@@ -1,8 +1,8 @@
-#include "base/cancellation_token.h"
+#include "base/async/cancellation_token.h"
 
 #include <string>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 

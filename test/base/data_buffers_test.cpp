@@ -1,4 +1,4 @@
-#include "base/data_buffers.h"
+#include "base/memory/data_buffers.h"
 
 #include <cstdint>
 #include <cstring>

@@ -1,4 +1,4 @@
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 
 #include <array>
 #include <atomic>
@@ -12,9 +12,9 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
-#include "base/helper_threads.h"
-#include "base/longest_turn.h"
-#include "base/sync.h"
+#include "base/async/helper_threads.h"
+#include "base/async/longest_turn.h"
+#include "base/async/sync.h"
 #include "test/support/catch.h"
 
 using namespace corral;

@@ -1,4 +1,4 @@
-#include "base/helper_threads.h"
+#include "base/async/helper_threads.h"
 
 #include <atomic>
 #include <filesystem>

@@ -1,4 +1,4 @@
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 
 #include "test/support/catch.h"
 

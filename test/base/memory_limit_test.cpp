@@ -1,4 +1,4 @@
-#include "base/memory_limit.h"
+#include "base/memory/memory_limit.h"
 
 #include <filesystem>
 #include <fstream>

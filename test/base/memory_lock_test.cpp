@@ -1,4 +1,4 @@
-#include "base/memory_lock.h"
+#include "base/memory/memory_lock.h"
 
 #include <chrono>
 #include <functional>
@@ -9,7 +9,7 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 #include "base/sanitizers.h"
 #include "test/support/catch.h"
 #include "test/support/skip.h"

@@ -1,4 +1,4 @@
-#include "base/process_start.h"
+#include "base/process/process_start.h"
 
 #include <fstream>
 

@@ -1,4 +1,4 @@
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 
 #include "test/support/catch.h"
 

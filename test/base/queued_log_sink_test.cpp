@@ -1,4 +1,4 @@
-#include "base/queued_log_sink.h"
+#include "base/async/queued_log_sink.h"
 
 #include <mutex>
 #include <vector>

@@ -1,4 +1,4 @@
-#include "base/shared_table.h"
+#include "base/memory/shared_table.h"
 
 #include <csignal>
 #include <map>

@@ -1,4 +1,4 @@
-#include "base/spawned_programs.h"
+#include "base/process/spawned_programs.h"
 
 #include <csignal>
 #include <filesystem>

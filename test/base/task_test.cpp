@@ -1,9 +1,9 @@
-#include "base/task.h"
+#include "base/async/task.h"
 
 #include <string>
 #include <vector>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 

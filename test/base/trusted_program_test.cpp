@@ -1,4 +1,4 @@
-#include "base/trusted_program.h"
+#include "base/process/trusted_program.h"
 
 #include <filesystem>
 #include <fstream>
@@ -10,7 +10,7 @@
 #include <sys/xattr.h>
 #include <unistd.h>
 
-#include "base/process_start.h"
+#include "base/process/process_start.h"
 #include "test/support/catch.h"
 #include "test/support/skip.h"
 

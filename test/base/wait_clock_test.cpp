@@ -1,6 +1,6 @@
-#include "base/wait_clock.h"
+#include "base/async/wait_clock.h"
 
-#include "base/cancellation_token.h"
+#include "base/async/cancellation_token.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 

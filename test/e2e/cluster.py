@@ -96,7 +96,7 @@ class Node:
 
     @contextlib.contextmanager
     def holding_the_rejoin(self):
-        """With a hold, as the CSI driver places it (tools/control/mount_holds.h)."""
+        """With a hold, as the CSI driver places it (fs/control/mount_holds.h)."""
         device = os.stat(self.root).st_dev
         hold = f"/run/corral/holds/{os.major(device)}:{os.minor(device)}.rejoin"
         os.makedirs(os.path.dirname(hold), exist_ok=True)
@@ -125,7 +125,7 @@ class Node:
 
 def assert_logged(text, *nodes):
     """One of the nodes logs this text, or a match of this compiled pattern. A thread of its own writes a node's log
-    (base/queued_log_sink.h), so a line can appear after the reply that follows it."""
+    (base/async/queued_log_sink.h), so a line can appear after the reply that follows it."""
     pattern = re.compile(re.escape(text)) if isinstance(text, str) else text
 
     def logs():

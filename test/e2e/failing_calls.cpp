@@ -111,7 +111,7 @@ int close_range(unsigned first, unsigned last, int flags) noexcept {
   return result;
 }
 
-/// mount.corral cannot start without its first child (tools/mount/first_look.h).
+/// mount.corral cannot start without its first child (fs/mount/lifecycle/first_look.h).
 pid_t fork() noexcept {
   static std::atomic<bool> has_forked = false;
   return has_forked.exchange(true) && is_refused_while("CORRAL_FAIL_FORKS_WHILE") ? refuse(EAGAIN)

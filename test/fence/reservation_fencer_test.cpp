@@ -5,8 +5,8 @@
 #include <memory>
 #include <vector>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/nvme/nvme_reservations.h"
+#include "base/memory/aligned_buffer.h"
 #include "fence/disk_fencing.h"
 #include "fence/fencing.h"
 #include "test/support/catch.h"

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the differential tester in an emulated guest with a stock Debian kernel: three nodes on one image file.
 It first checks what else depends on the kernel's version: cached listings, i_nlink, the eviction of inodes, a hung
-exec(2), the name tester, zeroed appends and the mixes of e2e/sharing.py.
+exec(2), the name tester, zeroed appends and the mixes of e2e/caches/sharing.py.
 
     coherence.py SECONDS SERIES [-o MOUNT_OPTIONS] [--ext4] [OPTION OF THE TESTER...]
     coherence.py SECONDS SERIES --late-effects VOLUMES [OPTION OF late_effects.py...]
@@ -132,7 +132,7 @@ def run_e2e_scripts(guest: Machine) -> None:
     environment = "CORRAL_TOOLS=/bin CORRAL_E2E_FAILURE_TIMEOUT=60 CORRAL_SEEDS=1 CORRAL_SHARING_SECONDS=3"
     for tests in ("sharing.Sharing", "name_tester", "zeroed_appends"):
         # unittest prints failures at its end. A run that continues after one may be killed before it gets there.
-        said = guest.run(f"{environment} PYTHONPATH={shlex.quote(E2E)} {PYTHON} "
+        said = guest.run(f"{environment} PYTHONPATH={shlex.quote(f'{E2E}:{E2E}/caches')} {PYTHON} "
                          f"-X faulthandler -m unittest --failfast {tests} </dev/null")
         print(f"{tests}: {said.splitlines()[-3]}", flush=True)
 

@@ -87,7 +87,7 @@ class Guest(unittest.TestCase):
             os.path.join(os.environ["CORRAL_BUILD"], "test/differential/differential"))
         for scripts in ("e2e", "posix"):
             os.makedirs(f"{root}/opt/{scripts}")
-            run("cp", *glob.glob(f"{TESTS}/{scripts}/*.py"), f"{root}/opt/{scripts}")
+            run("cp", *glob.glob(f"{TESTS}/{scripts}/**/*.py", recursive=True), f"{root}/opt/{scripts}")
         for node in NODES:
             os.mkdir(f"{root}/{node}")
         finish(root)

@@ -4,9 +4,9 @@
 
 #include <sys/stat.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/open_device.h"
 #include "base/disk/reservation.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/support/catch.h"
 
 using namespace corral;

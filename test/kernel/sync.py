@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """sync.py TOOLS [TEST...]: sync(2) and syncfs(2) in emulated guests whose kernels send no SYNCFS.
 
-Each kernel loses its power after a sync, and runs the cases of e2e/stand_in_sync.py. Another guest has systemd and
-udev, and mounts a disk from fstab. Exit status 77, with a reason, where this cannot be tried."""
+Each kernel loses its power after a sync, and runs the cases of e2e/files/stand_in_sync.py. Another guest has systemd
+and udev, and mounts a disk from fstab. Exit status 77, with a reason, where this cannot be tried."""
 
 import os
 import shutil
@@ -70,7 +70,7 @@ class Linux61(Guest):
         self.prepare([*python_files(), *(shutil.which(name, path="/usr/bin:/usr/sbin") for name in UTILITIES)])
         guest = self.boot()
         environment = ("PATH=/usr/sbin:/usr/bin:/bin CORRAL_TOOLS=/bin CORRAL_E2E_FAILURE_TIMEOUT=15 "
-                       f"CORRAL_SYNC_CALLS=sync,syncfs PYTHONPATH={E2E}")
+                       f"CORRAL_SYNC_CALLS=sync,syncfs PYTHONPATH={E2E}:{E2E}/files")
         for cases in ("Devices", "SingleNode", "Cluster"):
             said = guest.run(f"{environment} {PYTHON} -m unittest --failfast stand_in_sync.{cases} </dev/null")
             print(f"{cases}: {said.splitlines()[-3]}", flush=True)

@@ -127,9 +127,9 @@ class RootsTest(unittest.TestCase):
         for program in ("corral", "mount.corral", "mkfs.corral", "fsck.corral"):
             with open(self.root.inside(f"usr/sbin/{program}"), "rb") as file:
                 contents = file.read()
-            self.assertIn(b"base/task.h", contents)
+            self.assertIn(b"base/async/task.h", contents)
             # Relative neither to the source directory nor, as with ccache, to the build directory.
-            self.assertNotIn(b"/base/task.h", contents, program)
+            self.assertNotIn(b"/base/async/task.h", contents, program)
 
     def test_rpm_replaces_the_first_release(self):
         version = run("rpm", "-qp", "--queryformat", "%{VERSION}", package("rpm")).stdout

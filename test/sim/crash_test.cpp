@@ -3,7 +3,7 @@
 
 #include <fcntl.h>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/sanitizers.h"
 #include "test/sim/world.h"
 #include "test/support/sweep.h"

@@ -1,6 +1,6 @@
 // Devices that fail and volumes that are full: every operation ends, what was synced stays, the volume stays sound.
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/sanitizers.h"
 #include "fs/core/space/shared_totals.h"
 #include "test/sim/world.h"

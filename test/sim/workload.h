@@ -9,9 +9,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/random.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/operations.h"
 #include "test/sim/model.h"
 #include "test/support/simulated_disk.h"

@@ -1,8 +1,8 @@
 /// A clock that stands still until told otherwise, and the smallest loop around an Executor.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/clock.h"
-#include "base/task.h"
 #include "test/support/step_limit.h"
 
 namespace corral {

@@ -1,7 +1,7 @@
 /// A host without programs.
 #pragma once
 
-#include "base/program_runner.h"
+#include "base/process/program_runner.h"
 
 namespace corral::test {
 

@@ -20,9 +20,9 @@
 #include <string>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/disk/device.h"
 #include "base/random.h"
-#include "base/sync.h"
 #include "test/support/simulated_disk.h"
 #include "test/support/simulated_reservations.h"
 #include "test/support/simulated_throttle.h"

@@ -10,7 +10,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "dlm/cluster/membership.h"
 #include "test/support/simulated_network.h"
 

@@ -17,9 +17,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/random.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "dlm/cluster/net/link.h"
 #include "dlm/cluster/net/link_provider.h"
 

@@ -5,7 +5,7 @@
 #include <cstdint>
 #include <deque>
 
-#include "base/task.h"
+#include "base/async/task.h"
 
 namespace corral {
 

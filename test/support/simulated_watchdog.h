@@ -3,7 +3,7 @@
 
 #include <optional>
 
-#include "base/task.h"
+#include "base/async/task.h"
 #include "base/watchdog.h"
 
 namespace corral::test {

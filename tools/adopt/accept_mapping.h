@@ -1,8 +1,8 @@
 /// Lets a volume be mounted on other extents than those that its nodes last wrote to (fs/node/mapping_check.h).
 #pragma once
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 
 namespace corral {

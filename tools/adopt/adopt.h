@@ -8,10 +8,10 @@
 
 #include <string>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/log.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 
 namespace corral {

@@ -4,9 +4,9 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/offline/offline_transaction.h"
 
 namespace corral {

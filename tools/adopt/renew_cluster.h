@@ -1,8 +1,8 @@
 /// Gives a volume a new cluster identity, which a clone needs before it is mounted beside its original.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 
 namespace corral {

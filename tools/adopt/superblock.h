@@ -6,8 +6,8 @@
 #include <optional>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {

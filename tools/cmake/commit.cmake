@@ -1,4 +1,4 @@
-# Gives corral_mount the commit of the source (tools/mount/handover/this_program.h). Every build runs this file as a script,
+# Gives corral_mount the commit of the source (fs/mount/handover/this_program.h). Every build runs this file as a script,
 # which rewrites one small source if the commit has changed. No other source depends on the commit.
 if(CMAKE_SCRIPT_MODE_FILE)
   # git archive writes the commit here.

@@ -10,7 +10,8 @@ set(CORRAL_UNITY_CUTS
   fs/core/data/file_s fs/core/e fs/core/n fs/core/r
   fs/fsck/i
   fs/fuse/cache/k fs/fuse/co fs/fuse/k fs/fuse/requests fs/fuse/requests/h fs/fuse/requests/s
-  tools/mount/handover tools/mount/i tools/mount/insight/f tools/mount/k tools/mount/lo tools/mount/mount_c tools/mount/sh
+  fs/mount/events fs/mount/host fs/mount/incarnation fs/mount/insight fs/mount/insight/f fs/mount/lifecycle
+  fs/mount/options fs/mount/users
   tools/corral/cluster/n tools/corral/co tools/corral/insight tools/corral/inspect tools/corral/v
   test/fs/fuse/front/model test/sim/cluster/s test/sim/g test/sim/kernel/kernel_s test/sim/kernel/m test/sim/liveness
   test/sim/sp test/fs/core/f)

@@ -8,8 +8,8 @@
 #include <string>
 #include <utility>
 
+#include "base/async/task.h"
 #include "base/disk/forwarding_device.h"
-#include "base/task.h"
 
 namespace corral {
 

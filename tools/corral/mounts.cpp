@@ -9,8 +9,8 @@
 #include "base/disk/device_users.h"
 #include "base/disk/open_device.h"
 #include "base/mount_table.h"
-#include "tools/control/control_client.h"
-#include "tools/control/control_socket.h"
+#include "fs/control/control_client.h"
+#include "fs/control/control_socket.h"
 
 namespace corral {
 

@@ -23,7 +23,7 @@ struct CorralMount {
 
   /// Asks the mount's process; see ask_mount().
   Result<nlohmann::json> ask(const nlohmann::json& request) const;
-  /// For a command of tools/mount/insight/mount_insight.h, which takes `extra` longer. The errors say what to do.
+  /// For a command of fs/mount/insight/mount_insight.h, which takes `extra` longer. The errors say what to do.
   Result<nlohmann::json> ask_cluster(const nlohmann::json& request, std::chrono::milliseconds extra = {}) const;
   /// After a question has failed with `refusal`: "device", "reason" and "poor_links" of a mount that the cluster has
   /// lost. Null for any other; one that hangs is not waited for again.

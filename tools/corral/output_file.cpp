@@ -7,7 +7,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
 
 namespace corral {

@@ -17,8 +17,8 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "base/filesystem_users.h"
 #include "base/mount_table.h"
+#include "base/process/filesystem_users.h"
 
 namespace corral {
 

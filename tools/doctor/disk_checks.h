@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "dlm/cluster/area/area_format.h"
 #include "tools/doctor/finding.h"
 

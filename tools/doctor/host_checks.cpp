@@ -10,15 +10,15 @@
 #include <sys/timex.h>
 #include <unistd.h>
 
+#include "base/async/event_loop.h"
 #include "base/counted.h"
 #include "base/disk/io/ring.h"
 #include "base/disk/storage_device.h"
-#include "base/event_loop.h"
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
-#include "base/host_names.h"
-#include "base/script_interpreter.h"
-#include "base/trusted_program.h"
+#include "base/process/host_names.h"
+#include "base/process/script_interpreter.h"
+#include "base/process/trusted_program.h"
 #include "dlm/cluster/area/area_format.h"
 #include "fs/fuse/kernel/kernel_assumptions.h"
 #include "fs/node/tiebreaker.h"

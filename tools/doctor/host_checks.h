@@ -30,7 +30,7 @@ void check_request_timeouts(const HostFolders& folders, Findings& findings);
 void check_helper(const HostFolders& folders, Findings& findings);
 /// Whether a ring can be made, and what forbids it: disks are served without, but slower.
 void check_io_uring(const HostFolders& folders, Findings& findings);
-/// Reports a problem, and returns false, if a mount would refuse to run the program (base/trusted_program.h).
+/// Reports a problem, and returns false, if a mount would refuse to run the program (base/process/trusted_program.h).
 bool check_trusted(const char* check, const std::string& program, const char* consequence, Findings& findings);
 void check_tiebreaker(Findings& findings);
 /// Files of the folder of events that are not run, or that others than root can change.

@@ -11,7 +11,7 @@
 #include "base/first_line.h"
 #include "base/mount_table.h"
 #include "base/parse_number.h"
-#include "base/process_scan.h"
+#include "base/process/process_scan.h"
 #include "base/quoted.h"
 #include "fs/fuse/kernel/own_mount.h"
 

@@ -4,7 +4,7 @@
 #include <ranges>
 #include <unordered_map>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/quoted.h"
 #include "dlm/cluster/area/area_format.h"
 #include "fs/fsck/salvage_device.h"

@@ -8,9 +8,9 @@
 #include <map>
 #include <optional>
 
-#include "base/aligned_buffer.h"
+#include "base/async/sync.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
-#include "base/sync.h"
 #include "fs/fsck/salvage_device.h"
 #include "journal/journal_map.h"
 #include "tools/fsck_corral/undo_file.h"

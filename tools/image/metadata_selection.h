@@ -7,9 +7,9 @@
 #include <set>
 #include <string_view>
 
+#include "base/async/task.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/fsck/volume.h"
 #include "tools/image/block_set.h"
 

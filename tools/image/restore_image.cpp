@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/validate.h"
 #include "tools/image/metadata_filter.h"

@@ -5,9 +5,9 @@
 #include <cstdint>
 #include <optional>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area_format.h"
 #include "fs/fsck/volume.h"
 #include "tools/image/image_file.h"

@@ -3,8 +3,8 @@
 
 #include <cstdint>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/fsck/volume.h"
 #include "tools/image/image_file.h"
 #include "tools/image/metadata_filter.h"

@@ -19,7 +19,7 @@ CLI::Validator time_in_seconds();
 /// Numbers are then parsed as unsigned decimals. By default CLI11 reads 010 as octal, and -1 as the largest value.
 ///
 /// Arguments named "device" or "target" may be UUID=, LABEL=, PARTUUID= or PARTLABEL=, as for mount(8). A mount's
-/// stand-in loop device (tools/mount/loop_device.h) is replaced by the real device.
+/// stand-in loop device (fs/mount/host/loop_device.h) is replaced by the real device.
 void normalize_input(CLI::App& app);
 
 }  // namespace corral

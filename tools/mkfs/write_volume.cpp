@@ -5,7 +5,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 
 namespace corral::mkfs {
 

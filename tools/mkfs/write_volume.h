@@ -4,9 +4,9 @@
 #include <cstdint>
 #include <functional>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "tools/mkfs/volume_image.h"
 
 namespace corral::mkfs {

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <utility>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "fence/reserved_disk.h"
 
 namespace corral::qualify {

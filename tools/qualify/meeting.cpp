@@ -5,8 +5,8 @@
 #include <cstring>
 #include <utility>
 
-#include "base/aligned_buffer.h"
 #include "base/fnv.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/system_random.h"
 
 namespace corral::qualify {

@@ -15,7 +15,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "tools/qualify/tested_disk.h"
 
 namespace corral::qualify {

@@ -9,12 +9,12 @@
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/iscsi/iscsi_device.h"
 #include "base/disk/multipath/kernel_paths.h"
 #include "base/disk/open_device.h"
 #include "base/disk/scsi/sg_transport.h"
 #include "base/first_line.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/random.h"
 
 namespace corral::qualify {

@@ -9,9 +9,9 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/async/event_loop.h"
 #include "base/disk/reservation.h"
 #include "base/disk/scsi/scsi.h"
-#include "base/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
 
 namespace corral::qualify {

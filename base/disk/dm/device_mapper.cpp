@@ -15,8 +15,8 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "base/process_scan.h"
-#include "base/process_state.h"
+#include "base/process/process_scan.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

@@ -6,9 +6,9 @@
 #include <fmt/ranges.h>
 #include <unistd.h>
 
+#include "base/async/helper_threads.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/first_line.h"
-#include "base/helper_threads.h"
 
 namespace corral {
 

@@ -9,9 +9,9 @@
 #include <string>
 #include <vector>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral {
 

@@ -10,10 +10,10 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "base/aligned_buffer.h"
+#include "base/async/helper_threads.h"
 #include "base/first_line.h"
 #include "base/fnv.h"
-#include "base/helper_threads.h"
+#include "base/memory/aligned_buffer.h"
 
 namespace corral {
 

@@ -8,9 +8,9 @@
 #include <span>
 #include <string>
 
+#include "base/async/event_loop.h"
 #include "base/disk/dm/device_map.h"
 #include "base/disk/dm/lvm_metadata.h"
-#include "base/event_loop.h"
 
 namespace corral {
 

@@ -13,10 +13,10 @@
 
 #include <sys/uio.h>
 
+#include "base/async/event_loop.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/disk/completion_hook.h"
-#include "base/event_loop.h"
-#include "base/sync.h"
-#include "base/task.h"
 
 namespace corral {
 

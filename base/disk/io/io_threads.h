@@ -6,8 +6,8 @@
 /// loop, and the heartbeats with it. The system calls used here behave the same with and without O_DIRECT.
 #pragma once
 
+#include "base/async/helper_threads.h"
 #include "base/disk/io/threaded_queue.h"
-#include "base/helper_threads.h"
 
 namespace corral {
 

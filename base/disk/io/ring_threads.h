@@ -6,8 +6,8 @@
 #include <memory>
 #include <vector>
 
+#include "base/async/helper_threads.h"
 #include "base/disk/io/threaded_queue.h"
-#include "base/helper_threads.h"
 #include "base/result.h"
 
 namespace corral {

@@ -15,12 +15,12 @@
 #include <sys/socket.h>
 #include <sys/uio.h>
 
+#include "base/async/event_loop.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/disk/scsi/scsi.h"
-#include "base/event_loop.h"
 #include "base/file_descriptor.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 
 struct iscsi_context;
 

@@ -6,12 +6,12 @@
 #include <string>
 #include <vector>
 
+#include "base/async/event_loop.h"
+#include "base/async/sync.h"
 #include "base/disk/iscsi/iscsi_session.h"
 #include "base/disk/scsi/scsi_reservations.h"
 #include "base/disk/storage_device.h"
-#include "base/event_loop.h"
 #include "base/file_descriptor.h"
-#include "base/sync.h"
 
 namespace corral {
 

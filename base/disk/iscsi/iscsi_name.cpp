@@ -10,8 +10,8 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "base/host_names.h"
 #include "base/parse_number.h"
+#include "base/process/host_names.h"
 
 namespace corral {
 

@@ -15,7 +15,7 @@
 #include "base/disk/reservation_format.h"
 #include "base/disk/scsi/optional_commands.h"
 #include "base/disk/scsi/scsi_reservations.h"
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 #include "base/random.h"
 
 namespace corral {

@@ -37,15 +37,15 @@
 #include <string_view>
 #include <vector>
 
+#include "base/async/event_loop.h"
+#include "base/async/helper_threads.h"
+#include "base/async/sync.h"
 #include "base/disk/device.h"
 #include "base/disk/iscsi/iscsi_connection.h"
 #include "base/disk/iscsi/iscsi_name.h"
 #include "base/disk/scsi/scsi.h"
 #include "base/disk/write_cache_state.h"
-#include "base/event_loop.h"
-#include "base/helper_threads.h"
 #include "base/result.h"
-#include "base/sync.h"
 
 namespace corral {
 

@@ -10,6 +10,7 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
+#include "base/async/helper_threads.h"
 #include "base/disk/byte_lock.h"
 #include "base/disk/dm/device_mapper.h"
 #include "base/disk/dm/mapped_writers.h"
@@ -20,7 +21,6 @@
 #include "base/disk/scsi/sg_transport.h"
 #include "base/file_descriptor.h"
 #include "base/first_line.h"
-#include "base/helper_threads.h"
 #include "base/parse_number.h"
 
 namespace corral {

@@ -11,8 +11,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/event_loop.h"
 #include "base/disk/multipath/path_host.h"
-#include "base/event_loop.h"
 
 namespace corral {
 

@@ -6,9 +6,9 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/disk/reservation.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral {
 

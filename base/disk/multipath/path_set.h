@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/disk/multipath/path_host.h"
-#include "base/sync.h"
 
 namespace corral {
 

@@ -10,9 +10,9 @@
 #include <span>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/disk/reservation.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral::nvme {
 

@@ -4,10 +4,10 @@
 #include <memory>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/disk/nvme/nvme.h"
 #include "base/disk/reservation.h"
 #include "base/disk/reservation_format.h"
-#include "base/sync.h"
 
 namespace corral {
 

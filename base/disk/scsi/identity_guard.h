@@ -18,10 +18,10 @@
 #include <string>
 #include <vector>
 
+#include "base/async/event_loop.h"
+#include "base/async/sync.h"
 #include "base/disk/forwarding_device.h"
 #include "base/disk/scsi/scsi.h"
-#include "base/event_loop.h"
-#include "base/sync.h"
 
 namespace corral {
 

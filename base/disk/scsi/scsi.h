@@ -15,8 +15,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral::scsi {
 

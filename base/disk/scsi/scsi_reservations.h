@@ -4,10 +4,10 @@
 #include <memory>
 #include <span>
 
+#include "base/async/sync.h"
 #include "base/disk/reservation.h"
 #include "base/disk/reservation_format.h"
 #include "base/disk/scsi/scsi.h"
-#include "base/sync.h"
 
 namespace corral {
 

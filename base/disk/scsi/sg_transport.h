@@ -5,10 +5,10 @@
 #include <memory>
 #include <string>
 
+#include "base/async/event_loop.h"
+#include "base/async/helper_threads.h"
 #include "base/disk/scsi/scsi.h"
-#include "base/event_loop.h"
 #include "base/file_descriptor.h"
-#include "base/helper_threads.h"
 
 namespace corral {
 

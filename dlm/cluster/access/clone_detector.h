@@ -9,8 +9,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 
 namespace corral::cluster {

@@ -14,8 +14,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/random.h"
-#include "base/sync.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/fencer.h"
 

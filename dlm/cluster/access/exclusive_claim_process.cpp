@@ -10,9 +10,9 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "base/companion_process.h"
-#include "base/host_names.h"
-#include "base/memory_lock.h"
+#include "base/memory/memory_lock.h"
+#include "base/process/companion_process.h"
+#include "base/process/host_names.h"
 #include "base/system_random.h"
 #include "dlm/cluster/access/exclusive_claim.h"
 #include "dlm/cluster/access/volume_gate.h"

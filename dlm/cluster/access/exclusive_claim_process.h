@@ -10,10 +10,10 @@
 
 #include <sys/types.h>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
+#include "base/async/task.h"
 #include "base/file_descriptor.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/access/tool_fencing.h"
 
 namespace corral::cluster {

@@ -5,7 +5,7 @@
 #include <fmt/ranges.h>
 
 #include "base/disk/device_identity.h"
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 
 namespace corral::cluster {
 

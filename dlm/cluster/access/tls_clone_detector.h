@@ -3,8 +3,8 @@
 
 #include <memory>
 
-#include "base/event_loop.h"
-#include "base/helper_threads.h"
+#include "base/async/event_loop.h"
+#include "base/async/helper_threads.h"
 #include "dlm/cluster/access/slot_clone_detector.h"
 #include "dlm/cluster/net/tls_stream.h"
 

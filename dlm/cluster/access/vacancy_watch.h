@@ -15,8 +15,8 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/sync.h"
 #include "base/disk/storage_device.h"
-#include "base/sync.h"
 #include "dlm/cluster/area/area.h"
 
 namespace corral::cluster {

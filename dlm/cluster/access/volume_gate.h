@@ -8,8 +8,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/event_loop.h"
 #include "base/disk/storage_device.h"
-#include "base/event_loop.h"
 
 namespace corral::cluster {
 

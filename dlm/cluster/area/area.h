@@ -13,10 +13,10 @@
 #include <span>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/async/task.h"
 #include "base/disk/device.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area_format.h"
 #include "journal/offline/volume_reader.h"
 

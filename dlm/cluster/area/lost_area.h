@@ -4,8 +4,8 @@
 
 #include <optional>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 
 namespace corral::cluster {

@@ -10,8 +10,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/slot_monitor.h"
 #include "dlm/cluster/fencer.h"

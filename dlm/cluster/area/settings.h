@@ -20,7 +20,7 @@ namespace corral::cluster {
 std::vector<std::pair<std::string, std::string>> describe_settings(const Settings& settings);
 
 /// The settings with one changed. EINVAL with what is allowed for an unknown name or a value that does not fit. In
-/// mount options it expands the names of profiles, but does not check the rest (tools/mount/volume_options.h).
+/// mount options it expands the names of profiles, but does not check the rest (fs/mount/options/volume_options.h).
 Result<Settings> with_setting(Settings settings, std::string_view name, std::string_view value);
 
 /// Whether running nodes follow a change of this setting.

@@ -10,8 +10,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/log.h"
-#include "base/task.h"
 #include "dlm/cluster/membership/membership_core.h"
 #include "dlm/cluster/net/link_provider.h"
 

@@ -5,8 +5,8 @@
 #include <optional>
 #include <string>
 
+#include "base/async/task.h"
 #include "base/log.h"
-#include "base/task.h"
 #include "dlm/cluster/fencer.h"
 #include "dlm/cluster/membership/membership_core.h"
 

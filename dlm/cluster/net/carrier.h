@@ -6,7 +6,7 @@
 #include <memory>
 #include <string>
 
-#include "base/detached_worker.h"
+#include "base/async/detached_worker.h"
 #include "dlm/cluster/area/area_format.h"
 
 namespace corral::cluster {

@@ -19,10 +19,10 @@
 #include <string>
 #include <vector>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
+#include "base/async/sync.h"
 #include "base/file_descriptor.h"
 #include "base/log.h"
-#include "base/sync.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/net/absence_note.h"
 #include "dlm/cluster/net/carrier.h"

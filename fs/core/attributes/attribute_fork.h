@@ -7,8 +7,8 @@
 #include <span>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/attributes/attribute_block.h"
 #include "fs/core/attributes/extended_attributes.h"
 #include "fs/core/inode.h"

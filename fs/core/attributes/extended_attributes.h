@@ -9,9 +9,9 @@
 #include <string_view>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/space/allocator.h"
 #include "fs/core/volume.h"

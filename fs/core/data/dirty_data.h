@@ -28,12 +28,12 @@
 
 #include <boost/intrusive/list_hook.hpp>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/clock.h"
-#include "base/data_buffers.h"
+#include "base/memory/data_buffers.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/data/tree_node.h"
 #include "fs/core/inode.h"
 #include "journal/journal.h"

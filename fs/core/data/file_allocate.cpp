@@ -6,7 +6,7 @@
 
 #include <linux/falloc.h>
 
-#include "base/cancellation_token.h"
+#include "base/async/cancellation_token.h"
 #include "base/disk/thin_pool.h"
 #include "fs/core/data/file_patch.h"
 #include "fs/core/data/file_size.h"

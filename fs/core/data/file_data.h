@@ -12,9 +12,9 @@
 #include <optional>
 #include <span>
 
-#include "base/aligned_buffer.h"
+#include "base/async/task.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/dirty_data.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/inode.h"

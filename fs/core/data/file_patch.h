@@ -9,7 +9,7 @@
 #include <span>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "fs/core/data/file_parts.h"
 #include "fs/core/data/shared_tail.h"
 

@@ -3,7 +3,7 @@
 #include <cstring>
 #include <vector>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/core/data/file_parts.h"
 
 namespace corral {

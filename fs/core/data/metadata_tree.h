@@ -10,8 +10,8 @@
 #include <span>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/space/allocator.h"
 #include "fs/core/volume.h"

@@ -8,7 +8,7 @@
 #include <list>
 #include <span>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "fs/core/data/file_data.h"
 
 namespace corral {

@@ -8,7 +8,7 @@
 #include <cstdint>
 #include <optional>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "fs/core/inode.h"
 
 namespace corral {

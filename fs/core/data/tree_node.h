@@ -10,11 +10,11 @@
 #include <span>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/layout.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/volume.h"
 

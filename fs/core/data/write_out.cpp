@@ -5,7 +5,7 @@
 #include <vector>
 
 #include "base/disk/thin_pool.h"
-#include "base/memory_reserve.h"
+#include "base/memory/memory_reserve.h"
 
 namespace corral {
 

@@ -11,11 +11,11 @@
 
 #include <boost/intrusive/list.hpp>
 
-#include "base/aligned_buffer.h"
-#include "base/data_buffers.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
+#include "base/memory/aligned_buffer.h"
+#include "base/memory/data_buffers.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/data/dirty_data.h"
 #include "fs/core/data/write_rate.h"
 #include "fs/core/volume.h"

@@ -8,8 +8,8 @@
 #include <cstdint>
 #include <memory>
 
-#include "base/cancellation_token.h"
-#include "base/sync.h"
+#include "base/async/cancellation_token.h"
+#include "base/async/sync.h"
 #include "fs/core/locks/glock.h"
 
 namespace corral {

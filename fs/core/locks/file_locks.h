@@ -15,9 +15,9 @@
 #include <limits>
 #include <optional>
 
+#include "base/async/task.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 
 namespace corral {
 

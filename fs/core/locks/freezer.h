@@ -21,7 +21,7 @@
 #include <optional>
 #include <stop_token>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/core/volume.h"
 
 namespace corral {

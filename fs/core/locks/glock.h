@@ -31,9 +31,9 @@
 #include <boost/intrusive/list.hpp>
 #include <boost/smart_ptr/intrusive_ptr.hpp>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/locks/glock_observer.h"
 #include "fs/core/locks/glock_use.h"
 #include "fs/core/locks/lock_space.h"
@@ -90,7 +90,7 @@ class Glock : public boost::intrusive::list_base_hook<> {
   const BlockOwner& blocks() const { return blocks_; }
 
   /// Waits for its turn, and until the node is certain of its locks. EIO when the mount has withdrawn, EINTR when the
-  /// request is cancelled (base/cancellation_token.h).
+  /// request is cancelled (base/async/cancellation_token.h).
   Task<Result<GlockHolder>> acquire(GlockMode mode);
   /// Empty if it cannot be had at once; never asks other nodes.
   std::optional<GlockHolder> try_acquire(GlockMode mode);

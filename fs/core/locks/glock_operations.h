@@ -2,8 +2,8 @@
 /// docs/internals/LOCKING.md describes the table.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/locks/lock_space.h"
 
 namespace corral {

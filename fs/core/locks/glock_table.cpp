@@ -3,7 +3,7 @@
 #include <utility>
 #include <vector>
 
-#include "base/memory_reserve.h"
+#include "base/memory/memory_reserve.h"
 #include "fs/core/locks/glock.h"
 
 namespace corral {

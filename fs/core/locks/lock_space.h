@@ -7,8 +7,8 @@
 #include <cstddef>
 #include <cstdint>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral {
 

@@ -7,7 +7,7 @@
 #include <cstdint>
 #include <functional>
 
-#include "base/task.h"
+#include "base/async/task.h"
 #include "fs/core/locks/lock_space.h"
 
 namespace corral {

@@ -14,8 +14,8 @@
 #include <memory>
 #include <string_view>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/inode.h"
 #include "fs/core/names/directory_cookie.h"

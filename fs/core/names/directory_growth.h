@@ -7,8 +7,8 @@
 
 #include <cstdint>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/names/directory_entry.h"
 #include "fs/core/names/directory_growth_plan.h"

@@ -10,8 +10,8 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/inode.h"
 #include "fs/core/volume.h"

@@ -11,7 +11,7 @@
 #include <string_view>
 #include <vector>
 
-#include "base/task.h"
+#include "base/async/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/names/directory.h"
 #include "fs/core/names/directory_entry.h"

@@ -9,9 +9,9 @@
 #include <string_view>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/attributes/acl.h"
 #include "fs/core/attributes/extended_attributes.h"
 #include "fs/core/inode.h"

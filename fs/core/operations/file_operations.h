@@ -12,8 +12,8 @@
 #include <optional>
 #include <span>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/operations/attribute_operations.h"
 #include "fs/core/operations/kernel_inodes.h"

@@ -9,8 +9,8 @@
 #include <string>
 #include <string_view>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/names/directory.h"
 #include "fs/core/operations/kernel_inodes.h"

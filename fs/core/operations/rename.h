@@ -8,9 +8,9 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/names/directory.h"
 #include "fs/core/operations/kernel_inodes.h"

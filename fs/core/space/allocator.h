@@ -18,9 +18,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/volume.h"
 #include "journal/journal.h"

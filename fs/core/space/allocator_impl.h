@@ -9,8 +9,8 @@
 #include <utility>
 #include <vector>
 
-#include "base/aligned_buffer.h"
-#include "base/sync.h"
+#include "base/async/sync.h"
+#include "base/memory/aligned_buffer.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/space/allocator.h"
 #include "fs/core/space/growth_plan.h"

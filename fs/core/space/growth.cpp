@@ -2,7 +2,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/dinode_times.h"
 #include "fs/core/space/allocator_impl.h"
 #include "fs/core/space/growth_plan.h"

@@ -8,9 +8,9 @@
 #include <set>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/ondisk/project.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/inode.h"
 #include "fs/core/space/allocator.h"

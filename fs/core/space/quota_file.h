@@ -9,8 +9,8 @@
 #include <span>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/inode.h"
 #include "fs/core/space/allocator.h"

@@ -17,9 +17,9 @@
 #include <utility>
 #include <vector>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/space/allocator.h"
 #include "fs/core/space/quota_changes.h"
 #include "fs/core/space/quota_file.h"

@@ -21,8 +21,8 @@
 #include <optional>
 #include <set>
 
-#include "base/sync.h"
-#include "base/task.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "fs/core/space/allocator.h"
 #include "fs/core/space/hole.h"
 #include "fs/core/space/resource_groups.h"

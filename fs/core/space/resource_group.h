@@ -13,10 +13,10 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/clock.h"
 #include "base/result.h"
 #include "base/strong.h"
-#include "base/task.h"
 #include "fs/core/locks/glock.h"
 #include "fs/core/space/allocation_window.h"
 #include "fs/core/space/bitmap.h"

@@ -3,7 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/ondisk/validate.h"
 #include "fs/core/system_inode.h"
 

@@ -18,9 +18,9 @@
 
 #include <boost/intrusive/list.hpp>
 
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/sync.h"
-#include "base/task.h"
 #include "fs/core/data/metadata_tree.h"
 #include "fs/core/space/resource_group.h"
 #include "fs/core/volume.h"

@@ -11,7 +11,7 @@
 #include <functional>
 #include <memory>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/core/locks/bounded_request.h"
 #include "fs/core/space/statfs_counters.h"
 #include "fs/core/volume.h"

@@ -14,8 +14,8 @@
 #include <set>
 #include <vector>
 
-#include "base/sync.h"
-#include "base/task.h"
+#include "base/async/sync.h"
+#include "base/async/task.h"
 #include "fs/core/space/resource_groups.h"
 #include "fs/core/volume.h"
 

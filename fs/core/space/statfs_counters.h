@@ -5,8 +5,8 @@
 
 #include <cstdint>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/inode.h"
 #include "fs/core/space/allocator.h"
 #include "fs/core/volume.h"

@@ -6,7 +6,7 @@
 #include <list>
 #include <string>
 
-#include "base/cancellation_token.h"
+#include "base/async/cancellation_token.h"
 #include "fs/core/filesystem.h"
 #include "fs/core/locks/peers.h"
 #include "fs/fuse/kernel/channel.h"

@@ -11,7 +11,7 @@
 #include <optional>
 #include <vector>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 
 namespace corral {
 

@@ -13,7 +13,7 @@
 
 #include <boost/intrusive/list.hpp>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/fuse/cache/inode_lock.h"
 #include "fs/fuse/kernel/kernel_control.h"
 

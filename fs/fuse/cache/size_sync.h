@@ -11,7 +11,7 @@
 #include <span>
 #include <utility>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/core/locks/peers.h"
 #include "fs/core/operations/types.h"
 #include "fs/fuse/cache/inode_lock.h"

@@ -10,7 +10,7 @@
 #include <span>
 #include <vector>
 
-#include "base/task.h"
+#include "base/async/task.h"
 #include "fs/fuse/kernel/kernel_control.h"
 
 namespace corral {

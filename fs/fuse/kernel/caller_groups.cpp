@@ -5,7 +5,7 @@
 #include <sstream>
 #include <string>
 
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

@@ -8,7 +8,7 @@
 #include <fmt/format.h>
 
 #include "base/fnv.h"
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 #include "fs/fuse/kernel/caller_process.h"
 
 namespace corral {

@@ -9,7 +9,7 @@
 
 #include "base/first_line.h"
 #include "base/parse_number.h"
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

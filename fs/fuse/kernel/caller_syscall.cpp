@@ -15,7 +15,7 @@
 #include <unistd.h>
 
 #include "base/first_line.h"
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

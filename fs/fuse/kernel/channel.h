@@ -23,9 +23,9 @@
 
 #include "base/check.h"
 #include "base/clock.h"
-#include "base/data_buffers.h"
 #include "base/latency_histogram.h"
 #include "base/log.h"
+#include "base/memory/data_buffers.h"
 #include "fs/fuse/kernel/kernel_end.h"
 #include "fs/fuse/kernel/protocol.h"
 

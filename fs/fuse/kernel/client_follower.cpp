@@ -2,9 +2,9 @@
 
 #include <utility>
 
-#include "base/cpu_affinity.h"
+#include "base/async/cpu_affinity.h"
 #include "base/parse_number.h"
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 
 namespace corral {
 

@@ -9,8 +9,8 @@
 #include <cstdint>
 #include <memory>
 
-#include "base/detached_worker.h"
-#include "base/task.h"
+#include "base/async/detached_worker.h"
+#include "base/async/task.h"
 
 namespace corral {
 

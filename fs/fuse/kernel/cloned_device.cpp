@@ -5,7 +5,7 @@
 #include <fcntl.h>
 #include <sys/ioctl.h>
 
-#include "base/descriptor_message.h"
+#include "base/process/descriptor_message.h"
 #include "fs/fuse/kernel/protocol.h"
 
 namespace corral {

@@ -4,7 +4,7 @@
 /// No signal ends such a call, and it keeps its device open. When the process is killed, the kernel still releases the
 /// first device, and fails the requests that were read through that one. That ends the calls that wait for these
 /// requests, and the release of the clone aborts the connection (fuse_dev_release() in fs/fuse/dev.c, Linux 5.10 to
-/// 7.3). A call that waits for a request that nobody has read is ended only by the guard (tools/mount/abort_guard.h).
+/// 7.3). A call that waits for a request that nobody has read is ended only by the guard (fs/mount/host/abort_guard.h).
 #pragma once
 
 #include <array>
@@ -13,7 +13,7 @@
 #include <memory>
 #include <mutex>
 
-#include "base/descriptor_table.h"
+#include "base/process/descriptor_table.h"
 #include "base/result.h"
 #include "fs/fuse/kernel/kernel_end.h"
 

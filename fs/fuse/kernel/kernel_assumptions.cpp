@@ -16,8 +16,8 @@
 #include <sys/xattr.h>
 #include <unistd.h>
 
-#include "base/companion_process.h"
 #include "base/file_descriptor.h"
+#include "base/process/companion_process.h"
 #include "fs/fuse/kernel/new_mount_api.h"
 #include "fs/fuse/kernel/trial_server.h"
 

@@ -13,8 +13,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/fuse/kernel/caller_process.h"
 
 namespace corral {

@@ -10,7 +10,7 @@
 #include <sys/types.h>
 #include <sys/uio.h>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "base/file_descriptor.h"
 #include "fs/fuse/kernel/requests_in_flight.h"
 

@@ -10,9 +10,9 @@
 #include <sys/uio.h>
 #include <unistd.h>
 
-#include "base/descriptor_limit.h"
 #include "base/first_line.h"
-#include "base/process_state.h"
+#include "base/process/descriptor_limit.h"
+#include "base/process/process_state.h"
 #include "base/refusals.h"
 #include "fs/fuse/kernel/caller_syscall.h"
 #include "fs/fuse/kernel/protocol.h"

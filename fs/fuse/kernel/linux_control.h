@@ -5,7 +5,8 @@
 /// threads, the calls of a kind run one at a time. A call that lacks memory, a process or a descriptor is repeated.
 ///
 /// A call may outlast the process, and must not keep the connection from being aborted then. So the system calls run
-/// with a descriptor table that lacks /dev/fuse (base/descriptor_table.h), and the notifications use cloned_device.h.
+/// with a descriptor table that lacks /dev/fuse (base/process/descriptor_table.h), and the notifications use
+/// cloned_device.h.
 #pragma once
 
 #include <map>
@@ -13,8 +14,8 @@
 #include <set>
 #include <string>
 
-#include "base/helper_threads.h"
-#include "base/sync.h"
+#include "base/async/helper_threads.h"
+#include "base/async/sync.h"
 #include "fs/fuse/kernel/barrier_call.h"
 #include "fs/fuse/kernel/kernel_control.h"
 #include "fs/fuse/kernel/kernel_end.h"

@@ -10,9 +10,9 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "base/descriptor_message.h"
-#include "base/helper_threads.h"
+#include "base/async/helper_threads.h"
 #include "base/mount_table.h"
+#include "base/process/descriptor_message.h"
 #include "fs/fuse/kernel/new_mount_api.h"
 
 namespace corral {

@@ -12,8 +12,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "base/companion_process.h"
-#include "base/descriptor_message.h"
+#include "base/process/companion_process.h"
+#include "base/process/descriptor_message.h"
 
 namespace corral {
 

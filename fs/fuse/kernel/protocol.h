@@ -2,7 +2,7 @@
 ///
 /// Corral speaks it directly. libfuse answers DESTROY before the volume is written back, and its versions of Debian 12
 /// and 13 lack what a disk filesystem needs: KILLPRIV_V2 (else each write(2) costs a GETXATTR of its own), TMPFILE,
-/// SYNCFS, and SETXATTR's flag to clear setgid. It makes the mounts of ordinary users (tools/mount/user_mount.h), and
+/// SYNCFS, and SETXATTR's flag to clear setgid. It makes the mounts of ordinary users (fs/mount/host/user_mount.h), and
 /// no more.
 #pragma once
 

@@ -1,4 +1,4 @@
-/// Keeps the data of the requests in flight within the memory reserve (base/memory_reserve.h).
+/// Keeps the data of the requests in flight within the memory reserve (base/memory/memory_reserve.h).
 ///
 /// Each thread that reads or writes can have a request of 1 MiB in flight, so requests take turns during a shortage of
 /// memory. A READ waits before it takes its buffer. A WRITE arrives with its data, so the server leaves all requests in
@@ -8,8 +8,8 @@
 
 #include <cstddef>
 
-#include "base/data_buffers.h"
-#include "base/sync.h"
+#include "base/async/sync.h"
+#include "base/memory/data_buffers.h"
 
 namespace corral {
 

@@ -8,7 +8,7 @@
 #include <cstdint>
 #include <span>
 
-#include "base/shared_memory.h"
+#include "base/memory/shared_memory.h"
 #include "fs/fuse/kernel/protocol.h"
 
 namespace corral {

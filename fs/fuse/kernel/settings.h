@@ -1,4 +1,4 @@
-/// How the FUSE server and the kernel work together on one mount. tools/mount/front_settings.h chooses the values.
+/// How the FUSE server and the kernel work together on one mount. fs/mount/options/front_settings.h chooses the values.
 #pragma once
 
 #include <cstdint>

@@ -4,7 +4,7 @@
 #include <condition_variable>
 #include <mutex>
 
-#include "base/helper_threads.h"
+#include "base/async/helper_threads.h"
 #include "fs/fuse/kernel/caller_job.h"
 
 namespace corral {

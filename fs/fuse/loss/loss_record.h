@@ -9,7 +9,7 @@
 #include <functional>
 #include <optional>
 
-#include "base/shared_table.h"
+#include "base/memory/shared_table.h"
 
 namespace corral {
 

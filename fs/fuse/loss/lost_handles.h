@@ -15,8 +15,8 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/strong.h"
-#include "base/task.h"
 #include "fs/fuse/loss/loss_record.h"
 
 namespace corral {

@@ -19,7 +19,7 @@
 
 #include <boost/intrusive/list.hpp>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/fuse/cache/cache_context.h"
 #include "fs/fuse/kernel/channel.h"
 

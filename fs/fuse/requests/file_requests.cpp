@@ -6,7 +6,7 @@
 #include <linux/falloc.h>
 #include <unistd.h>
 
-#include "base/process_state.h"
+#include "base/process/process_state.h"
 #include "fs/fuse/cache/file_change.h"
 #include "fs/fuse/requests/durability.h"
 #include "fs/fuse/requests/early_reply.h"

@@ -20,7 +20,7 @@
 #include <set>
 #include <vector>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/core/locks/file_locks.h"
 #include "fs/fuse/kernel/channel.h"
 #include "fs/fuse/requests/held_file_locks.h"

@@ -1,4 +1,4 @@
-/// Accounts requests to threads and files, and glock hand-overs to files, for operators (tools/mount/insight/).
+/// Accounts requests to threads and files, and glock hand-overs to files, for operators (fs/mount/insight/).
 ///
 /// Only the sums of the waits are always kept. Everything else is counted while a Sample exists, in tables of bounded
 /// size. No result of the filesystem depends on any of it.
@@ -13,8 +13,8 @@
 
 #include <boost/intrusive/list.hpp>
 
-#include "base/cancellation_token.h"
-#include "base/process_state.h"
+#include "base/async/cancellation_token.h"
+#include "base/process/process_state.h"
 #include "fs/core/filesystem.h"
 #include "fs/core/locks/file_locks.h"
 #include "fs/fuse/kernel/channel.h"

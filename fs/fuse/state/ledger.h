@@ -15,7 +15,7 @@
 #include <vector>
 
 #include "base/clock.h"
-#include "base/shared_table.h"
+#include "base/memory/shared_table.h"
 #include "base/strong.h"
 #include "fs/core/locks/file_locks.h"
 

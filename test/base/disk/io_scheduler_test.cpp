@@ -1,6 +1,6 @@
 #include "base/disk/io_scheduler.h"
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"

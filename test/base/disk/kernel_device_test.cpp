@@ -17,8 +17,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/io/ring.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/random.h"
 #include "test/support/catch.h"
 #include "test/support/skip.h"

@@ -1,10 +1,10 @@
 // Tests which changes to a logical volume's table are detected, on one host and between hosts.
 #include <cstring>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/completion_hook.h"
 #include "base/disk/dm/mapping_guard.h"
 #include "base/disk/dm/volume_mapping.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"

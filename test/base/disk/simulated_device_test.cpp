@@ -4,7 +4,7 @@
 #include <string>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 

@@ -2,7 +2,7 @@
 #include <memory>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"

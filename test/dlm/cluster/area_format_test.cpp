@@ -2,7 +2,7 @@
 
 #include <cstring>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/random.h"
 #include "dlm/cluster/area/settings.h"
 #include "test/support/catch.h"

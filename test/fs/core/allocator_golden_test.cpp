@@ -1,7 +1,7 @@
 // The allocator's books on whole volumes: those that the kernel wrote, and those that fsck.gfs2 judges.
 #include <nlohmann/json.hpp>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "fs/core/space/quota_table.h"
 #include "test/support/fsck_gfs2.h"
 #include "test/support/golden_cases.h"

@@ -6,7 +6,7 @@
 #include <linux/falloc.h>
 #include <linux/fs.h>
 
-#include "base/cancellation_token.h"
+#include "base/async/cancellation_token.h"
 #include "base/random.h"
 #include "test/support/fsck_gfs2.h"
 #include "test/support/mounted_volume.h"

@@ -7,7 +7,7 @@
 
 #include <sys/socket.h>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/support/catch.h"
 
 namespace corral {

@@ -2,8 +2,8 @@
 
 #include <sched.h>
 
-#include "base/cpu_affinity.h"
-#include "base/helper_threads.h"
+#include "base/async/cpu_affinity.h"
+#include "base/async/helper_threads.h"
 #include "test/support/catch.h"
 
 using namespace corral;

@@ -7,7 +7,7 @@
 #include <fcntl.h>
 #include <sys/socket.h>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/fuse/state/saved_front.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"

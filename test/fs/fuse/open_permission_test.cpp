@@ -1,4 +1,4 @@
-// What the server decides when facts are missing. test/e2e/racing_users.py compares its other decisions with the
+// What the server decides when facts are missing. test/e2e/caches/racing_users.py compares its other decisions with the
 // kernel's.
 #include "fs/fuse/requests/open_permission.h"
 

@@ -2,7 +2,7 @@
 
 #include <vector>
 
-#include "base/memory_reserve.h"
+#include "base/memory/memory_reserve.h"
 #include "test/support/catch.h"
 #include "test/support/manual_clock.h"
 

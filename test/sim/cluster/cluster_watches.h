@@ -1,8 +1,8 @@
 /// Checkers that periodically inspect a running cluster from outside.
 #pragma once
 
+#include "base/async/task.h"
 #include "base/random.h"
-#include "base/task.h"
 
 namespace corral::sim {
 

@@ -3,8 +3,8 @@
 
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/random.h"
-#include "base/task.h"
 #include "test/sim/cluster/history.h"
 #include "test/sim/cluster/swarm.h"
 

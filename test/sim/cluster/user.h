@@ -6,7 +6,7 @@
 #include <string>
 #include <vector>
 
-#include "base/aligned_buffer.h"
+#include "base/memory/aligned_buffer.h"
 #include "test/sim/cluster/host.h"
 #include "test/sim/cluster/shared_objects.h"
 #include "test/sim/cluster/swarm.h"

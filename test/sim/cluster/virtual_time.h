@@ -6,8 +6,8 @@
 #include <optional>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/clock.h"
-#include "base/task.h"
 #include "test/support/manual_clock.h"
 
 namespace corral::sim {

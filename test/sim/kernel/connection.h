@@ -12,7 +12,7 @@
 #include <optional>
 #include <string>
 
-#include "base/sync.h"
+#include "base/async/sync.h"
 #include "fs/fuse/kernel/kernel_end.h"
 #include "fs/fuse/kernel/protocol.h"
 #include "test/sim/kernel/threads.h"

@@ -10,8 +10,8 @@
 #include <string_view>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/random.h"
-#include "base/task.h"
 #include "fs/fuse/kernel/kernel_control.h"
 #include "test/sim/cluster/trace.h"
 

@@ -28,6 +28,6 @@ TEST_CASE("no program opens a device but through the gate") {
       CHECK(!std::regex_search(code, opens));
     }
   }
-  CHECK(covered.contains("tools/mount"));
+  CHECK(covered.contains("fs/mount/lifecycle"));
   CHECK(covered.contains("tools"));
 }

@@ -11,6 +11,8 @@
 
 #include "base/disk/open_device.h"
 #include "base/quoted.h"
+#include "fs/mount/events/event_hooks.h"
+#include "fs/mount/users/dead_descriptors.h"
 #include "tools/corral/cluster/doctor_report.h"
 #include "tools/corral/cluster/service_client.h"
 #include "tools/corral/cluster/watched_volume.h"
@@ -24,8 +26,6 @@
 #include "tools/doctor/monitor_checks.h"
 #include "tools/doctor/network_checks.h"
 #include "tools/doctor/policy_checks.h"
-#include "tools/mount/dead_descriptors.h"
-#include "tools/mount/event_hooks.h"
 
 namespace corral {
 

@@ -4,7 +4,7 @@
 
 #include <string>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "base/log.h"
 #include "base/random.h"
 #include "dlm/cluster/access/volume_gate.h"

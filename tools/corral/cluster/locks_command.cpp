@@ -6,11 +6,11 @@
 
 #include "base/counted.h"
 #include "base/quoted.h"
+#include "fs/mount/insight/cluster_activity.h"
 #include "journal/offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/insight/lock_waits.h"
 #include "tools/corral/outcome.h"
-#include "tools/mount/insight/cluster_activity.h"
 
 namespace corral {
 

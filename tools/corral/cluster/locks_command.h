@@ -15,7 +15,7 @@ class LocksCommand {
   LocksCommand(const LocksCommand&) = delete;
   LocksCommand& operator=(const LocksCommand&) = delete;
 
-  /// An answer of the mount (tools/mount/mount_report.h) as people read it.
+  /// An answer of the mount (fs/mount/console/mount_report.h) as people read it.
   static std::string text(const nlohmann::json& answer);
 
  private:

@@ -5,7 +5,7 @@
 #include <cstdlib>
 
 #include "base/counted.h"
-#include "base/host_names.h"
+#include "base/process/host_names.h"
 #include "base/quoted.h"
 #include "base/system_random.h"
 #include "dlm/cluster/area/area_format.h"

@@ -1,13 +1,13 @@
 /// Reads and changes the definitions of services through a mount of their volume
-/// (tools/services/service_definitions.h).
+/// (fs/services/service_definitions.h).
 #pragma once
 
 #include <functional>
 #include <optional>
 #include <string>
 
+#include "fs/services/service.h"
 #include "tools/corral/mounts.h"
-#include "tools/services/service.h"
 
 namespace corral {
 

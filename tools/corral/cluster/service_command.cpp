@@ -11,12 +11,12 @@
 #include <unistd.h>
 
 #include "base/quoted.h"
+#include "fs/services/shared_addresses.h"
 #include "tools/corral/cluster/service_documents.h"
 #include "tools/corral/cluster/service_text.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
 #include "tools/input/typed_input.h"
-#include "tools/services/shared_addresses.h"
 
 namespace corral {
 

@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
-#include "base/process_start.h"
+#include "base/process/process_start.h"
 
 namespace corral {
 

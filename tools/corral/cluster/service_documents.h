@@ -7,7 +7,7 @@
 
 #include <nlohmann/json.hpp>
 
-#include "tools/services/service.h"
+#include "fs/services/service.h"
 
 namespace corral {
 

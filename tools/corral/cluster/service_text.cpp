@@ -6,8 +6,8 @@
 #include <nlohmann/json.hpp>
 
 #include "base/quoted.h"
+#include "fs/services/service.h"
 #include "tools/corral/text_table.h"
-#include "tools/services/service.h"
 
 namespace corral {
 

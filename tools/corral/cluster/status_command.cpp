@@ -7,21 +7,21 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include "base/async/event_loop.h"
 #include "base/disk/open_device.h"
-#include "base/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
+#include "fs/control/control_socket.h"
+#include "fs/control/mount_process.h"
+#include "fs/mount/incarnation/mount_scrub.h"
 #include "journal/log_head.h"
 #include "journal/offline/journals.h"
 #include "journal/offline/recorded_damage.h"
-#include "tools/control/control_socket.h"
-#include "tools/control/mount_process.h"
 #include "tools/corral/answer_deadline.h"
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/insight/lock_waits.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/seconds.h"
 #include "tools/input/typed_input.h"
-#include "tools/mount/mount_scrub.h"
 
 namespace corral {
 

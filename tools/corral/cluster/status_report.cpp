@@ -16,13 +16,13 @@
 #include "dlm/cluster/area/settings.h"
 #include "dlm/cluster/net/address.h"
 #include "dlm/cluster/program_version.h"
+#include "fs/mount/console/mount_report.h"
+#include "fs/mount/insight/cluster_activity.h"
+#include "fs/mount/insight/cluster_locks.h"
+#include "fs/mount/users/dead_descriptors.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/damage_text.h"
 #include "tools/corral/text_table.h"
-#include "tools/mount/dead_descriptors.h"
-#include "tools/mount/insight/cluster_activity.h"
-#include "tools/mount/insight/cluster_locks.h"
-#include "tools/mount/mount_report.h"
 
 namespace corral {
 

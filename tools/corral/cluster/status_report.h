@@ -48,7 +48,7 @@ struct StatusReport {
   /// Members that are mounts of this host; `own`, where asked by mount point, is that mount's.
   std::vector<Member> local;
   std::optional<Member> own;
-  /// The mount's own word (tools/mount/mount_report.h), or why there is none.
+  /// The mount's own word (fs/mount/console/mount_report.h), or why there is none.
   nlohmann::json mount;
   std::string mount_error;
   std::optional<int> hung_pid;  ///< of a mount process that does not respond

@@ -21,7 +21,7 @@ class TopCommand {
   TopCommand(const TopCommand&) = delete;
   TopCommand& operator=(const TopCommand&) = delete;
 
-  /// Two answers to "counters" (tools/mount/mount_report.h), the later one second, as people read them.
+  /// Two answers to "counters" (fs/mount/console/mount_report.h), the later one second, as people read them.
   static std::string text(const std::string& directory, const nlohmann::json& before, const nlohmann::json& after);
 
  private:

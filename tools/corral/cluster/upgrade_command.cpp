@@ -11,12 +11,12 @@
 #include <sys/sysmacros.h>
 
 #include "base/system_random.h"
-#include "tools/control/control_client.h"
-#include "tools/control/control_socket.h"
-#include "tools/control/mount_process.h"
+#include "fs/control/control_client.h"
+#include "fs/control/control_socket.h"
+#include "fs/control/mount_process.h"
+#include "fs/mount/handover/new_program.h"
+#include "fs/mount/handover/this_program.h"
 #include "tools/corral/outcome.h"
-#include "tools/mount/handover/new_program.h"
-#include "tools/mount/handover/this_program.h"
 
 namespace corral {
 

@@ -3,8 +3,8 @@
 
 #include <string>
 
+#include "base/async/event_loop.h"
 #include "base/disk/open_device.h"
-#include "base/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "journal/offline/volume_reader.h"
 #include "tools/corral/answer_deadline.h"

@@ -6,8 +6,8 @@
 
 #include "base/counted.h"
 #include "base/json_fields.h"
+#include "fs/mount/insight/cluster_activity.h"
 #include "tools/corral/insight/screen_text.h"
-#include "tools/mount/insight/cluster_activity.h"
 
 namespace corral {
 

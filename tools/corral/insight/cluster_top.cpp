@@ -12,8 +12,8 @@
 #include <termios.h>
 #include <unistd.h>
 
+#include "base/async/detached_worker.h"
 #include "base/counted.h"
-#include "base/detached_worker.h"
 #include "base/json_fields.h"
 #include "tools/corral/insight/screen_text.h"
 #include "tools/corral/insight/user_names.h"

@@ -5,12 +5,12 @@
 #include "base/counted.h"
 #include "base/json_fields.h"
 #include "base/quoted.h"
+#include "fs/mount/insight/cluster_activity.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/insight/screen_text.h"
 #include "tools/corral/insight/user_names.h"
 #include "tools/corral/outcome.h"
-#include "tools/mount/insight/cluster_activity.h"
 
 namespace corral {
 

@@ -6,10 +6,10 @@
 
 #include "base/json_fields.h"
 #include "base/quoted.h"
+#include "fs/mount/insight/cluster_activity.h"
+#include "fs/mount/insight/cluster_locks.h"
 #include "tools/corral/insight/screen_text.h"
 #include "tools/corral/insight/user_names.h"
-#include "tools/mount/insight/cluster_activity.h"
-#include "tools/mount/insight/cluster_locks.h"
 
 namespace corral {
 

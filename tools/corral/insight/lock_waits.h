@@ -7,7 +7,7 @@
 
 namespace corral {
 
-/// The report of tools/mount/insight/cluster_locks.h, with the names of the users.
+/// The report of fs/mount/insight/cluster_locks.h, with the names of the users.
 Result<nlohmann::json> ask_lock_waits(const CorralMount& mount);
 std::string lock_waits_text(const nlohmann::json& report);
 

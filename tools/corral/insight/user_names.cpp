@@ -5,8 +5,8 @@
 
 #include <nlohmann/json.hpp>
 
-#include "base/detached_worker.h"
-#include "base/host_names.h"
+#include "base/async/detached_worker.h"
+#include "base/process/host_names.h"
 #include "base/quoted.h"
 
 namespace corral {

@@ -8,8 +8,8 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "journal/log_reader.h"
 #include "journal/offline/volume_reader.h"
 #include "tools/corral/inspect/block_details.h"

@@ -5,8 +5,8 @@
 #include <cstdint>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/space/bitmap.h"
 #include "journal/offline/volume_reader.h"
 

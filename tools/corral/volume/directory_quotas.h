@@ -1,4 +1,4 @@
-/// The part of `corral quota` that concerns directories. tools/mount/mount_commands.h describes the requests and
+/// The part of `corral quota` that concerns directories. fs/mount/console/mount_commands.h describes the requests and
 /// replies.
 #pragma once
 

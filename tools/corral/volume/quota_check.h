@@ -7,8 +7,8 @@
 #include <stop_token>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/space/quota_changes.h"
 #include "journal/offline/volume_reader.h"
 

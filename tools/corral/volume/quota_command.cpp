@@ -5,8 +5,8 @@
 #include <fmt/format.h>
 
 #include "base/counted.h"
-#include "base/host_names.h"
 #include "base/parse_number.h"
+#include "base/process/host_names.h"
 #include "fs/core/space/quota_table.h"
 #include "journal/offline/offline_transaction.h"
 #include "tools/corral/byte_size.h"

@@ -24,7 +24,7 @@ class QuotaCommand {
   QuotaCommand(const QuotaCommand&) = delete;
   QuotaCommand& operator=(const QuotaCommand&) = delete;
 
-  /// An answer of the mount (tools/mount/mount_commands.h) as people read it.
+  /// An answer of the mount (fs/mount/console/mount_commands.h) as people read it.
   static std::string text(const nlohmann::json& answer);
 
  private:

@@ -7,8 +7,8 @@
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "base/async/event_loop.h"
 #include "base/counted.h"
-#include "base/event_loop.h"
 #include "base/log.h"
 #include "base/ondisk/type_names.h"
 #include "dlm/cluster/access/volume_gate.h"

@@ -1,5 +1,5 @@
 /// corral scrub MOUNTPOINT [PATH]: checks a volume while its nodes use it. The mount does the work in steps
-/// (tools/mount/mount_scrub.h), and this command paces them and saves the position.
+/// (fs/mount/incarnation/mount_scrub.h), and this command paces them and saves the position.
 #pragma once
 
 #include <cstdint>

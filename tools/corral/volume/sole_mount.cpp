@@ -10,9 +10,9 @@
 #include "base/system_random.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "fs/fsck/working_copy.h"
+#include "fs/mount/console/mount_commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
-#include "tools/mount/mount_commands.h"
 
 namespace corral {
 

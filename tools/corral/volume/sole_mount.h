@@ -9,10 +9,10 @@
 
 #include <nlohmann/json.hpp>
 
+#include "base/async/event_loop.h"
+#include "base/async/task.h"
 #include "base/disk/storage_device.h"
-#include "base/event_loop.h"
 #include "base/result.h"
-#include "base/task.h"
 #include "fs/core/filesystem.h"
 
 namespace corral {
@@ -47,7 +47,7 @@ class SoleVolume {
   bool read_only_ = false;
 };
 
-/// Has the request (tools/mount/mount_commands.h) done: by the mount at that mount point, or, where `target` is a
+/// Has the request (fs/mount/console/mount_commands.h) done: by the mount at that mount point, or, where `target` is a
 /// device, by a mount of this program's own. A request that only looks writes nothing to the device.
 Result<nlohmann::json> command_volume(const std::string& target, const nlohmann::json& request);
 

@@ -5,7 +5,7 @@
 #include <fmt/format.h>
 #include <uuid/uuid.h>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "tools/adopt/accept_mapping.h"
 #include "tools/adopt/renew_cluster.h"

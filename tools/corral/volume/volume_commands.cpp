@@ -6,20 +6,20 @@
 #include <nlohmann/json.hpp>
 #include <unistd.h>
 
-#include "base/event_loop.h"
+#include "base/async/event_loop.h"
 #include "base/log.h"
-#include "base/spawned_programs.h"
-#include "base/trusted_program.h"
+#include "base/process/spawned_programs.h"
+#include "base/process/trusted_program.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/settings.h"
 #include "fence/agent_fencer.h"
+#include "fs/mount/options/volume_options.h"
 #include "tools/adopt/adopt.h"
 #include "tools/corral/cluster/watched_volume.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/online_change.h"
 #include "tools/mkfs/new_cluster.h"
-#include "tools/mount/volume_options.h"
 
 namespace corral {
 

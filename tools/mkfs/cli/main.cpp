@@ -7,8 +7,8 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "base/async/event_loop.h"
 #include "base/clock.h"
-#include "base/event_loop.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "tools/input/standard_output.h"
 #include "tools/mkfs/cli/command_line.h"

@@ -16,9 +16,9 @@
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/open_device.h"
 #include "base/first_line.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/parse_number.h"
 
 namespace corral::mkfs {

@@ -8,10 +8,10 @@
 #include <string>
 #include <vector>
 
+#include "base/async/task.h"
 #include "base/disk/device.h"
 #include "base/file_descriptor.h"
 #include "base/result.h"
-#include "base/task.h"
 
 namespace corral::mkfs {
 

@@ -132,7 +132,7 @@ function countFailedNodes(cluster: unknown): number {
 function readFailure(status: unknown): Pick<MountState, "failure" | "reason"> {
   if (at(status, "absence")) return { failure: "rejoining", reason: text(status, "absence", "reason") };
   const error = text(status, "mount_error");
-  // These are the messages of tools/control/control_client.cpp and tools/mount/mount_console.cpp.
+  // These are the messages of fs/control/control_client.cpp and fs/mount/console/mount_console.cpp.
   if (/has lost this node/.test(error)) return { failure: "rejoining", reason: error };
   if (error) return { failure: /no process serves/.test(error) ? "dead" : "hung", reason: error };
   const mount = at(status, "mount");

@@ -6,8 +6,8 @@
 #include <string>
 #include <utility>
 
-#include "base/aligned_buffer.h"
 #include "base/disk/iscsi/iscsi_device.h"
+#include "base/memory/aligned_buffer.h"
 #include "base/random.h"
 #include "test/support/catch.h"
 #include "test/support/tgt_target.h"

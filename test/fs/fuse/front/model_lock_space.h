@@ -13,8 +13,8 @@
 
 #include <fmt/format.h>
 
+#include "base/async/sync.h"
 #include "base/random.h"
-#include "base/sync.h"
 #include "fs/core/locks/lock_space.h"
 #include "fs/core/locks/peers.h"
 

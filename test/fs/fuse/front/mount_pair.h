@@ -7,8 +7,8 @@
 #include <string>
 #include <vector>
 
-#include "base/event_loop.h"
-#include "base/helper_threads.h"
+#include "base/async/event_loop.h"
+#include "base/async/helper_threads.h"
 #include "base/random.h"
 #include "fs/fuse/front.h"
 #include "test/fs/fuse/front/model_lock_space.h"

@@ -61,7 +61,7 @@ sub has_lost_metadata_since ($self, $time) {
     return defined $code && $when > $time && $IS_IO_ERROR{$code};
 }
 
-# Kills the container through its cgroup, and any other user of the filesystem (tools/mount/loop_users.h). Returns the
+# Kills the container through its cgroup, and any other user of the filesystem (fs/mount/users/loop_users.h). Returns the
 # killed processes. They may wait for their disk until the rejoin, but run no more code. @disk is the disk's file and the
 # device number of its mount. If it is given, a device on another mount's file is spared.
 sub kill_users ($self, @disk) {

@@ -56,7 +56,7 @@ sub run (@command) {
     return $output;
 }
 
-# Returns the output of a scan of /proc (tools/mount/scan_commands.h). It needs no file, so a full disk stops no guard.
+# Returns the output of a scan of /proc (fs/mount/users/scan_commands.h). It needs no file, so a full disk stops no guard.
 sub scan (@arguments) {
     open my $pipe, q{-|}, 'mount.corral', @arguments or die "cannot run mount.corral: $!\n";
     my $output = do { local $/ = undef; readline $pipe };

@@ -1,6 +1,6 @@
 package PVE::Storage::Custom::Corral::Sublease;
 
-# A sublease of this host's cluster lease (tools/mount/subleases.h). No other host gets this host's disks until the sublease
+# A sublease of this host's cluster lease (fs/mount/users/subleases.h). No other host gets this host's disks until the sublease
 # has expired or is released. Nothing here touches the mount or blocks past the expiry.
 #
 # A single-node mount has no lease. Its sublease lasts until the mount revokes it, or exits.

@@ -1,0 +1,251 @@
+#include "fs/mount/console/mount_console.h"
+
+#include <set>
+#include <utility>
+
+#include <nlohmann/json.hpp>
+#include <sys/sysmacros.h>
+#include <unistd.h>
+
+#include "base/deleted_mark.h"
+#include "base/process/host_names.h"
+#include "dlm/cluster/program_version.h"
+#include "fs/mount/console/mount_metrics.h"
+#include "fs/mount/handover/this_program.h"
+#include "fs/mount/incarnation/mount_scrub.h"
+#include "fs/mount/insight/mount_insight.h"
+#include "fs/mount/options/volume_options.h"
+#include "fs/mount/users/loss_report.h"
+
+namespace corral {
+
+using namespace std::chrono_literals;
+
+namespace {
+/// A blocked process is logged after this time, which is also the polling interval.
+constexpr Duration kWaitWorthLogging = 30s;
+constexpr Duration kLookAtWaits = 10s;
+}  // namespace
+
+MountConsole::MountConsole(Parts parts)
+    : parts_(std::move(parts)),
+      hooks_(parts_.loop, parts_.arguments.event_hooks, parts_.log),
+      beacon_(parts_.loop.executor(), [this] { return cluster::AbsenceNote{own_name(), why_absent()}; }),
+      closing_(parts_.loop.executor()),
+      watching_(parts_.loop.executor()) {}
+
+MountConsole::~MountConsole() = default;
+
+void MountConsole::open(KernelMount::DeviceNumber mount, FileDescriptor listener) {
+  open_control_socket(mount, std::move(listener));
+  watching_.spawn(report_waits());
+}
+
+void MountConsole::open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener) {
+  auto answer = [this](nlohmann::json request, std::stop_token stop) {
+    return this->answer(std::move(request), std::move(stop));
+  };
+  auto socket = ControlSocket::listen(parts_.loop, control_socket_path(mount.major, mount.minor), answer, parts_.log,
+                                      std::move(listener));
+  if (socket) {
+    control_ = *std::move(socket);
+  } else {
+    parts_.log.warning("no control socket: {}; corral status, locks, top, trim, quota and grow cannot reach this mount",
+                       socket.error().describe());
+  }
+}
+
+void MountConsole::open_metrics_endpoint() {
+  if (parts_.arguments.metrics) watching_.spawn(listen_for_metrics(*parts_.arguments.metrics));
+}
+
+/// The port may be in use, and at boot the address may not exist yet.
+Task<void> MountConsole::listen_for_metrics(MetricsAddress address) {
+  for (bool has_failed = false; !closing_.is_set() && !metrics_; has_failed = true) {
+    auto endpoint = MetricsEndpoint::listen(parts_.loop, address, [this] { return metrics(); }, parts_.log);
+    if (endpoint) {
+      metrics_ = *std::move(endpoint);
+      if (has_failed) parts_.log.info("listening on {}:{} for metrics", address.host, address.port);
+    } else {
+      if (!has_failed) parts_.log.error("{}; trying again every second", endpoint.error().describe());
+      static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + 1s));
+    }
+  }
+}
+
+std::string MountConsole::why_absent() const {
+  if (!parts_.waits_for_thaw()) return why_none_;
+  return why_none_ + "; the volume is frozen, and the rejoin waits for corral thaw on another node";
+}
+
+std::string MountConsole::own_name() const {
+  if (!node_name_.empty()) return node_name_;
+  return parts_.arguments.node.name.empty() ? host_name().value_or("") : parts_.arguments.node.name;
+}
+
+nlohmann::json MountConsole::counters() const {
+  nlohmann::json counters = report_->counters();
+  insight_->add_to_counters(counters);
+  return counters;
+}
+
+/// Adds what outlives an incarnation.
+void MountConsole::complete_status(nlohmann::json& status) const {
+  parts_.services.add_to(status);
+  insight_->add_to_status(status);
+  status["rejoins"] = rejoins_;
+  status["last_rejoin_seconds"] = last_rejoin_seconds_;
+  status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
+  status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
+  status["release"] = cluster::release_version();
+  status["program_replaced"] = running_program().ends_with(kDeletedMark);
+  status["missing_sync"] = parts_.missing_sync();
+  status["tracks_files"] = parts_.front->tracks_files();
+  status["options"] = describe_options(parts_.arguments);
+  status["supervised"] = parts_.is_supervised;
+  if (!parts_.is_supervised && parts_.arguments.restarts && parts_.arguments.rejoin)
+    status["supervisor_missing"] = geteuid() == 0
+                                       ? "it was upgraded in place or could not fork; unmount and mount it to get one"
+                                       : "an ordinary user's mount has none; mount as root to get one";
+  status["damage"] = summarize_damage(scrub_->damage());
+}
+
+std::string MountConsole::metrics() const {
+  if (!report_) return open_metrics_of_lost_life(rejoins_);
+  nlohmann::json status = report_->status();
+  complete_status(status);
+  return open_metrics(status, counters());
+}
+
+void MountConsole::attach(MountLife& life, Front& front, KernelMount::DeviceNumber mount) {
+  const std::string& directory = parts_.arguments.directory;
+  poor_links_.clear();
+  report_ =
+      std::make_unique<MountReport>(MountReport::Parts{.device = parts_.arguments.device,
+                                                       .directory = directory,
+                                                       .filesystem = life.filesystem(),
+                                                       .front = front,
+                                                       .node = life.node(),
+                                                       .paths = life.paths(),
+                                                       .listener = life.node() != nullptr ? life.listener() : -1});
+  commands_ = std::make_unique<MountCommands>(life.filesystem(), directory, life.node());
+  const auto tell_event = [this](const std::string& event, const std::string& detail) {
+    parts_.tell_own_event(event, detail, nlohmann::json::object());
+  };
+  scrub_ = std::make_unique<MountScrub>(life.filesystem(), tell_event,
+                                        [&front](BlockNo inode) { front.invalidate_attributes(inode); });
+  beacon_.stop();
+  if (life.node() != nullptr) node_name_ = life.node()->name();
+  insight_ = std::make_unique<MountInsight>(
+      MountInsight::Parts{.filesystem = life.filesystem(),
+                          .front = front,
+                          .node = life.node(),
+                          .jobs = jobs_,
+                          .own_name = own_name(),
+                          .device = makedev(mount.major, mount.minor),
+                          .tell_event = parts_.tell_own_event,
+                          .note_event = std::bind_front(&MountConsole::note_sight, this)});
+}
+
+bool MountConsole::is_idle() const {
+  return hooks_.is_idle() && (!commands_ || commands_->is_idle()) && (!scrub_ || scrub_->is_idle()) &&
+         (!insight_ || insight_->is_idle());
+}
+
+Task<void> MountConsole::detach() {
+  report_.reset();
+  if (commands_) co_await commands_->end();
+  commands_.reset();
+  if (scrub_) co_await scrub_->end();
+  scrub_.reset();
+  if (insight_) co_await insight_->end();
+  insight_.reset();
+}
+
+void MountConsole::tell_event(std::string event, std::string json) {
+  if (event == "rejoined") {
+    ++rejoins_;
+    last_rejoin_seconds_ = parts_.loop.clock().wall().seconds;
+  }
+  note_sight(json);
+  hooks_.run(std::move(event), std::move(json));
+}
+
+std::string MountConsole::save_events() const {
+  return history_.answer().dump();
+}
+
+void MountConsole::note_sight(const std::string& json) {
+  history_.add(json, parts_.loop.clock().wall());
+}
+
+Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::stop_token stop) {
+  const DiskJobs::Running job(jobs_, command_of(request));
+  if (MappedFiles::knows(request)) co_return co_await parts_.maps.run(std::move(request));
+  if (command_of(request) == "upgrade" || command_of(request) == "upgrade-result")
+    co_return co_await parts_.upgrade(std::move(request));
+  // This also works between incarnations, which is when operators need it.
+  if (command_of(request) == "events") co_return history_.answer();
+  if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
+  if (command_of(request) == "options")
+    co_return nlohmann::json{{"given", parts_.arguments.given}, {"saved", save_options(parts_.arguments)}};
+  if (command_of(request) == "remounted") {
+    const nlohmann::json flags = request.value("flags", nlohmann::json());
+    if (!flags.is_number_unsigned()) co_return fail(EINVAL, "\"flags\" must be those of mount(2)");
+    parts_.remounted(flags.get<unsigned long>());
+    co_return nlohmann::json::object();
+  }
+  if (!report_ && command_of(request) == "absence")
+    co_return nlohmann::json{{"device", parts_.arguments.device},
+                             {"pid", getpid()},
+                             {"reason", why_absent()},
+                             {"poor_links", describe_links(poor_links_)}};
+  if (!report_)
+    co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
+  if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
+  const std::string command = command_of(request);
+  if (MountInsight::knows(request)) co_return co_await insight_->run(std::move(request), std::move(stop));
+  if (command == "counters") co_return counters();
+  if (command == "scrub") co_return co_await scrub_->answer(std::move(request), std::move(stop));
+  if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
+  CO_TRY(nlohmann::json answer, report_->answer(request));
+  if (command == "status") complete_status(answer);
+  if (command == "locks") insight_->add_to_locks(answer);
+  co_return answer;
+}
+
+/// Logs each long-blocked process once.
+Task<void> MountConsole::report_waits() {
+  std::set<std::uint32_t> told;
+  while (!closing_.is_set()) {
+    const nlohmann::json waiting = report_ ? report_->waiting(kWaitWorthLogging) : nlohmann::json::array();
+    std::set<std::uint32_t> still;
+    std::size_t news = 0;
+    for (const nlohmann::json& one : waiting) {
+      const auto process = one.at("process").get<std::uint32_t>();
+      still.insert(process);
+      if (told.contains(process) || ++news > MountReport::kMostWaiting) continue;
+      parts_.log.warning("{}: process {} ({}) has waited for {} s{}; see corral status and corral locks",
+                         parts_.arguments.directory, process, one.value("name", ""),
+                         one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one));
+    }
+    if (news > MountReport::kMostWaiting)
+      parts_.log.warning("{}: {} more processes have been blocked for a long time", parts_.arguments.directory,
+                         news - MountReport::kMostWaiting);
+    told = std::move(still);
+    static_cast<void>(co_await closing_.wait_until(parts_.loop.executor().now() + kLookAtWaits));
+  }
+}
+
+void MountConsole::begin_to_close() {
+  metrics_.reset();
+  report_.reset();
+  closing_.set();
+  beacon_.stop();
+}
+
+void MountConsole::close() {
+  control_.reset();
+}
+
+}  // namespace corral

@@ -1,0 +1,57 @@
+#include "fs/mount/host/connection_files.h"
+
+#include <array>
+#include <cerrno>
+#include <cstring>
+#include <string>
+
+#include <fcntl.h>
+#include <fmt/format.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+
+#include "base/parse_number.h"
+#include "fs/fuse/kernel/new_mount_api.h"
+
+namespace corral {
+
+namespace {
+/// glibc has no functions for these calls before 2.36.
+template <class... Arguments>
+int call(long number, Arguments... arguments) {
+  return static_cast<int>(syscall(number, arguments...));
+}
+}  // namespace
+
+FileDescriptor open_connection_file(KernelMount::DeviceNumber mount, std::string_view name, int access) {
+  const FileDescriptor type(call(SYS_fsopen, "fusectl", kMountCloseOnExec));
+  if (!type || call(SYS_fsconfig, type.get(), kConfigCreate, nullptr, nullptr, 0) != 0) return FileDescriptor();
+  const FileDescriptor connections(call(SYS_fsmount, type.get(), kMountCloseOnExec, 0));
+  if (!connections) return FileDescriptor();
+  // Connections are named by the kernel's own form of a device number.
+  const std::string path = fmt::format("{}/{}", mount.major << 20 | mount.minor, name);
+  return FileDescriptor(openat(connections.get(), path.c_str(), access | O_CLOEXEC));
+}
+
+std::optional<std::size_t> count_waiting_requests(KernelMount::DeviceNumber mount) {
+  const FileDescriptor file = open_connection_file(mount, "waiting", O_RDONLY);
+  std::array<char, 32> text{};
+  const ssize_t length = file ? read(file.get(), text.data(), text.size()) : 0;
+  if (length <= 1) return std::nullopt;
+  return parse_number<std::size_t>(std::string_view(text.data(), static_cast<std::size_t>(length) - 1));
+}
+
+/// The kernel takes a global mutex for these calls, so the event loop must not make them.
+Task<Result<>> BackgroundLimit::operator()(std::size_t limit) const {
+  // A host that has refused the file would refuse it again, and might log each attempt.
+  if (state_->file || state_->error == 0) {
+    co_await helpers_.run([state = state_, number = mount_.device_number(), text = std::to_string(limit)] {
+      if (!state->file) state->file = open_connection_file(number, "max_background");
+      state->error = state->file && write(state->file.get(), text.data(), text.size()) >= 0 ? 0 : errno;
+    });
+  }
+  if (state_->error != 0) co_return fail(state_->error, "{}", std::strerror(state_->error));
+  co_return Result<>{};
+}
+
+}  // namespace corral

@@ -1,0 +1,160 @@
+#include "fs/mount/incarnation/mount_scrub.h"
+
+#include <nlohmann/json.hpp>
+
+#include "base/ondisk/field_table.h"
+#include "base/quoted.h"
+#include "fs/core/space/shared_totals.h"
+
+namespace corral {
+
+using nlohmann::json;
+
+namespace {
+using ScrubStage = scrub::Position::Stage;
+
+constexpr std::size_t kMostScrubsKept = 2;
+constexpr std::size_t kPositionFields = 7;
+constexpr std::array kScrubStages{"system files", "files", "resource groups", "record", "done"};
+constexpr std::array kScrubRemedies{"repair", "repaired", "fsck", "restore"};
+
+json block_or_null(BlockNo block) {
+  return block ? json(block.value) : json();
+}
+
+json describe_object(ondisk::DamageKind kind, BlockNo object, const std::string& path) {
+  return {{"kind", name_of(kind)},
+          {"inode", kind == ondisk::DamageKind::group ? json() : block_or_null(object)},
+          {"path", path.empty() ? json() : json(escaped(path))}};
+}
+
+json describe_verdict(const scrub::Verdict& verdict) {
+  json finding = describe_object(verdict.kind, verdict.object, verdict.path);
+  const bool is_repairable = verdict.remedy <= scrub::Remedy::repaired;
+  finding["remedy"] = kScrubRemedies.at(std::to_underlying(verdict.remedy));
+  finding["losses"] = is_repairable ? json(verdict.losses) : json::array();
+  for (const scrub::Problem& problem : verdict.problems)
+    finding["problems"].push_back({{"block", problem.block.value},
+                                   {"problem", escaped(problem.text)},
+                                   {"repair", is_repairable ? problem.repair : ""}});
+  return finding;
+}
+
+std::string describe_repair(const scrub::Verdict& verdict) {
+  const scrub::Damage damage{.path = verdict.path, .problem = verdict.problems.front().text};
+  return escaped(fmt::format("{}; lost: {}{}", damage.describe(), verdict.losses.empty() ? "nothing" : "",
+                             fmt::join(verdict.losses, ", ")));
+}
+
+json encode_position(const scrub::Position& at) {
+  std::vector<std::uint64_t> numbers{
+      std::to_underlying(at.stage), at.next, at.inode.value, at.file_block, at.in_data, at.inodes, at.unrepaired};
+  numbers.insert(numbers.end(), at.places.begin(), at.places.end());
+  return numbers;
+}
+
+Result<std::vector<std::uint64_t>> numbers_in(const json& request, const char* field) {
+  const json list = request.value(field, json::array());
+  if (!list.is_array() || !std::ranges::all_of(list, &json::is_number_unsigned))
+    return fail(EINVAL, "\"{}\" must be a list of numbers", field);
+  return list.get<std::vector<std::uint64_t>>();
+}
+
+Result<scrub::Position> decode_position(const json& request) {
+  TRY(const auto numbers, numbers_in(request, "position"));
+  if (numbers.size() < kPositionFields || numbers[0] >= kScrubStages.size())
+    return fail(EINVAL, "the saved position is not valid; use --restart");
+  return scrub::Position{.stage = static_cast<ScrubStage>(numbers[0]),
+                         .places = {numbers.begin() + kPositionFields, numbers.end()},
+                         .next = numbers[1],
+                         .inode = BlockNo(numbers[2]),
+                         .file_block = numbers[3],
+                         .in_data = numbers[4] != 0,
+                         .inodes = numbers[5],
+                         .unrepaired = numbers[6]};
+}
+}  // namespace
+
+json summarize_damage(const ondisk::DamageList& list) {
+  json entries = json::array();
+  for (const auto& [key, damage] : list.entries()) {
+    entries.push_back(describe_object(damage.kind, damage.object, damage.path));
+    entries.back().update(
+        {{"block", block_or_null(damage.block)}, {"time", damage.seconds}, {"problem", damage.problem}});
+  }
+  const std::size_t leftovers = list.entries().count({ondisk::DamageKind::leftover, {}});
+  return {{"count", entries.size() - leftovers}, {"has_leftovers", leftovers != 0}, {"entries", entries}};
+}
+
+MountScrub::MountScrub(Filesystem& filesystem, const TellEvent& tell, std::function<void(BlockNo)> changed)
+    : fs_(filesystem),
+      monitor_(filesystem, {.found =
+                                [this, tell](const scrub::Damage& damage) {
+                                  fs_.volume().log.error("the volume is damaged: {}; see corral status",
+                                                         damage.describe());
+                                  tell("damage", damage.describe());
+                                },
+                            .repaired =
+                                [tell, changed = std::move(changed)](const scrub::Verdict& verdict) {
+                                  changed(verdict.object);
+                                  if (verdict.directory) changed(verdict.directory);
+                                  tell("repaired", describe_repair(verdict));
+                                }}),
+      gate_(filesystem.volume().executor) {}
+
+Task<Result<json>> MountScrub::step(const json& request) {
+  const Volume& volume = fs_.volume();
+  CO_TRY(const auto path, numbers_in(request, "path"));
+  scrub::Options options{.path = {path.begin(), path.end()},
+                         .data = request.value("data", json()) == true,
+                         .repair = request.value("repair", json()) == true};
+  if (volume.withdrawn) co_return fail(EIO, "the filesystem has withdrawn: {}", volume.withdraw_reason);
+  if (volume.options.spectator)
+    co_return fail(EINVAL, "a spectator mount replays no journals, so it cannot check the volume");
+  if (options.repair && !volume.writable()) co_return fail(EROFS, "the mount is read-only, so it cannot repair");
+  if (!request.contains("position")) {
+    const Result<SpaceFigures> figures = co_await fs_.allocator().totals().figures();
+    co_return json{{"volume", ondisk::describe_uuid(std::as_bytes(std::span(fs_.superblock().uuid)))},
+                   {"inodes", figures ? figures->dinodes : 0},
+                   {"position", encode_position({})}};
+  }
+  CO_TRY(scrub::Position position, decode_position(request));
+  const std::string key =
+      fmt::format("{} {} {} {}", request.value("run", json()).dump(), options.data, options.repair, options.path);
+  auto kept = runs_.extract(key);
+  auto run = kept ? std::move(kept.mapped()) : std::make_unique<scrub::Scrub>(fs_, monitor_, std::move(options));
+  const std::uint64_t cost_before = run->cost_bytes();
+  CO_TRY(const std::optional<scrub::Verdict> found, co_await run->step(position));
+  json reply{{"position", encode_position(position)},
+             {"stage", kScrubStages.at(std::to_underlying(position.stage))},
+             {"checked", position.inodes},
+             {"cost_bytes", run->cost_bytes() - cost_before},
+             {"finding", found ? describe_verdict(*found) : json()}};
+  if (position.stage == ScrubStage::done) {
+    reply["damage"] = summarize_damage(damage());
+  } else {
+    if (runs_.size() >= kMostScrubsKept) runs_.erase(runs_.begin());
+    runs_[key] = std::move(run);
+  }
+  co_return reply;
+}
+
+Task<Result<json>> MountScrub::answer(json request, std::stop_token stop) {
+  const std::optional<Gate::Pass> pass = gate_.enter();
+  CancellationToken token(fs_.volume().executor);
+  const auto cancel = [&token] { token.cancel(); };
+  const std::stop_callback client_gone(stop, cancel);
+  const std::stop_callback mount_ends(ending_.get_token(), cancel);
+  const CancellationScope cancellable(token);
+  Result<json> reply = pass ? co_await step(request) : fail(ECANCELED);
+  if (!reply && ending_.stop_requested()) co_return fail(ECANCELED, "the mount is ending or rejoining");
+  co_return reply;
+}
+
+Task<void> MountScrub::end() {
+  ending_.request_stop();
+  co_await gate_.close();
+  co_await monitor_.end();
+}
+
+}  // namespace corral

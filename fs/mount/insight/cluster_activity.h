@@ -1,0 +1,26 @@
+/// Joins the nodes' replies (activity_report.h) into the report of corral top --cluster, and explains why a file moves
+/// between nodes. corral-top(8) describes the fields.
+#pragma once
+
+#include <stop_token>
+#include <string>
+
+#include "fs/mount/insight/insight_parts.h"
+
+namespace corral {
+
+/// With fewer hand-overs in a sample, a change just before it could explain them.
+inline constexpr std::uint64_t kHandOversForCause = 4;
+
+/// Samples all nodes at once.
+Task<nlohmann::json> survey_activity(const InsightParts& parts, Duration interval, std::stop_token stop);
+
+/// Pure.
+nlohmann::json join_activity(const PeerReplies& replies);
+
+/// "cp, a child of backup.sh (PID 812, user root, backup.service)". Without the name of the user it gives the UID.
+std::string process_in_words(const nlohmann::json& process);
+/// The path of an entry of "contended", or "resource group N".
+std::string contended_in_words(const nlohmann::json& entry);
+
+}  // namespace corral

@@ -1,0 +1,21 @@
+/// Finds the deleted files whose space is not free because a node still uses them, for corral df --deleted.
+/// corral-df(8) describes the fields. It takes three rounds of questions:
+///
+///     deleted  Which of your inodes in use are deleted? Only one of several users may know that.
+///     sizes    How large are these? Only a node that holds an inode's glock knows.
+///     users    Which of your processes use the largest ones?
+#pragma once
+
+#include <stop_token>
+
+#include "fs/mount/insight/insight_parts.h"
+
+namespace corral {
+
+Task<nlohmann::json> survey_deleted(const InsightParts& parts, std::stop_token stop);
+
+nlohmann::json report_deleted(const InsightParts& parts);
+nlohmann::json report_sizes(const InsightParts& parts, const nlohmann::json& inodes);
+Task<nlohmann::json> report_users(const InsightParts& parts, nlohmann::json inodes);
+
+}  // namespace corral

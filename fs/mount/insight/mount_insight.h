@@ -1,0 +1,66 @@
+/// Shows an operator on any node what all nodes are doing. It serves these commands of the control socket, and answers
+/// the other nodes' questions for them (fs/node/peer_queries.h):
+///
+///     cluster-activity  "interval_ms"; for corral top --cluster (cluster_activity.h)
+///     cluster-locks     for corral locks --cluster (cluster_locks.h)
+///     deleted-files     for corral df --deleted (deleted_files.h)
+///
+/// They are for bad moments, so they take no glock, read no disk, and wait for no node longer than the limits in
+/// insight_parts.h. It also runs the watches for low space and for contention. One object serves one incarnation.
+#pragma once
+
+#include <stop_token>
+
+#include "fs/mount/insight/contention_watch.h"
+#include "fs/mount/insight/space_watch.h"
+
+namespace corral {
+
+class MountInsight {
+ public:
+  struct Parts {
+    Filesystem& filesystem;
+    Front& front;
+    ClusterNode* node;
+    const DiskJobs& jobs;
+    std::string own_name;
+    dev_t device;  ///< st_dev of the mount's files
+    decltype(InsightParts::tell_event) tell_event;
+    /// Adds another node's event to the history.
+    std::function<void(const std::string& json)> note_event;
+  };
+  explicit MountInsight(Parts parts);
+
+  static bool knows(const nlohmann::json& request);
+  Task<Result<nlohmann::json>> run(nlohmann::json request, std::stop_token stop);
+  /// Adds "space", "contended" and "absent".
+  void add_to_status(nlohmann::json& status) const;
+  /// Adds "contended", and "waiting_requests", which counts this node's requests that wait for any lock.
+  void add_to_locks(nlohmann::json& locks) const;
+  /// Adds "wait_seconds".
+  void add_to_counters(nlohmann::json& counters);
+  bool is_idle() const { return space_.is_idle(); }
+  /// Ends all commands, and returns when nothing waits for the filesystem any more.
+  Task<void> end();
+
+ private:
+  Task<nlohmann::json> answer(nlohmann::json question, std::stop_token stop);
+  Task<nlohmann::json> dispatch(nlohmann::json question, std::stop_token stop);
+  void heard(const nlohmann::json& news);
+  nlohmann::json absent() const;
+  Task<void> watch_space();
+  Task<void> watch_contention();
+
+  std::function<void(const std::string& json)> note_event_;
+  ProcessFinder processes_;
+  InsightParts parts_;
+  SpaceWatch space_;
+  ContentionWatch contention_;
+  std::stop_source ending_;
+  Gate gate_;
+  /// Late, because its frames use all of the above when they are destroyed.
+  PeerQueries queries_;
+  Scope watches_;
+};
+
+}  // namespace corral

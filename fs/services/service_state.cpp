@@ -1,0 +1,58 @@
+#include "fs/services/service_state.h"
+
+#include <fmt/ranges.h>
+
+namespace corral {
+
+namespace {
+std::string describe_obstacles(const ServiceState& state) {
+  std::vector<std::string> reasons;
+  for (const ServiceState::Readiness& one : state.nodes)
+    if (one.node != state.node && !one.obstacle.empty())
+      reasons.push_back(fmt::format("node {}: {}", one.node, one.obstacle));
+  return reasons.empty() ? "the cluster has no other node" : fmt::format("{}", fmt::join(reasons, "; "));
+}
+
+void add_holder(ServiceState& state, const ServiceNode& holder, const ServiceReport& report, std::uint64_t revision) {
+  state.node = holder.name;
+  state.state = holder.is_lost ? "unknown" : report.state;
+  state.is_current = !holder.is_lost && report.revision == revision && !report.yields && report.state != "stopping";
+  if (holder.is_lost) {
+    state.problems.push_back(fmt::format(
+        "its node {} is unreachable, and no other may start it before that node is recovered", holder.name));
+  } else if (!report.doubt.empty()) {
+    state.problems.push_back(fmt::format("on its node {}: {}", holder.name, report.doubt));
+  }
+}
+}  // namespace
+
+ServiceState ServiceState::of(const std::string& name, const Result<Service>& service, std::uint64_t revision,
+                              const std::vector<ServiceNode>& nodes) {
+  Service unusable;
+  unusable.name = name;
+  const Placement placement(service ? *service : unusable, revision, nodes);
+  const bool enabled = service && service->enabled;
+  ServiceState state{.state = enabled ? "waiting" : "stopped"};
+  const ServiceNode* holder = placement.holder();
+  if (holder != nullptr) add_holder(state, *holder, placement.report_of(*holder), revision);
+  if (!service) {
+    state.state = "damaged";
+    state.problems.push_back("its definition is refused: " + service.error().describe());
+    return state;
+  }
+  for (const ServiceNode& node : nodes)
+    state.nodes.push_back({node.name, placement.obstacle(node)});
+  for (const ServiceNode* node : placement.standby())
+    state.standby.push_back(node->name);
+  if (!enabled) return state;
+  if (holder == nullptr) {
+    state.problems.push_back(state.standby.empty()
+                                 ? "it is not running: " + describe_obstacles(state)
+                                 : fmt::format("it is not running yet: node {} is next", state.standby.front()));
+  } else if (state.standby.empty()) {
+    state.problems.push_back("no other node can take it over: " + describe_obstacles(state));
+  }
+  return state;
+}
+
+}  // namespace corral
