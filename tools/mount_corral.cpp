@@ -191,6 +191,7 @@ struct CommandLine {
   std::vector<JobProcess> killed;         ///< the lock holders of an earlier mount
   ReturnLock return_lock;                 ///< until the mount is usable
   std::optional<SavedMount> crashed;      ///< the single-node mount that this one replaces by itself
+  FileDescriptor claim;                   ///< that mount's superblock, if it still has the device
   bool foreground = false;
   bool verbose = false;
 };
@@ -353,10 +354,11 @@ int run(CommandLine line, std::optional<Starter> starter, std::unique_ptr<Inheri
   keep_memory_reserve(kMemoryReserve);
   lock_memory(Logger(log));
   if (supervisor) set_map_owner(supervisor.process());
-  Result<> done = MountService(std::move(line.arguments), log,
-                               {line.words, std::move(supervisor), std::move(inheritance),
-                                line.clustered.value_or(false), std::move(line.killed), std::move(line.crashed)})
-                      .run(ready);
+  Result<> done =
+      MountService(std::move(line.arguments), log,
+                   {line.words, std::move(supervisor), std::move(inheritance), line.clustered.value_or(false),
+                    std::move(line.killed), std::move(line.crashed), std::move(line.claim)})
+          .run(ready);
   if (!done && !usable) log.write(LogLevel::error, done.error().describe());
   return finish(done ? 0 : kFailed);
 }
@@ -393,7 +395,9 @@ Result<> inherit_options(MountArguments& arguments, const Inheritance& inheritan
 }
 
 /// The volume may have been converted while the return was waiting.
-void prepare_return(CommandLine& line, const SavedMount& crashed, FileDescriptor lock) {
+void prepare_return(CommandLine& line, Inheritance& inheritance, FileDescriptor lock) {
+  const SavedMount& crashed = inheritance.saved();
+  line.claim = inheritance.descriptor("claim");
   line.return_lock = ReturnLock::adopt(std::move(lock));
   line.crashed = crashed;
   line.arguments.needs_network |= !crashed.kernel.utab_line.empty();
@@ -421,7 +425,7 @@ int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
     return exit_code_of(inherited);
   }
   if (FileDescriptor lock = inheritance->descriptor(kReturnDescriptor))
-    prepare_return(line, inheritance->saved(), std::move(lock));
+    prepare_return(line, *inheritance, std::move(lock));
   return run(std::move(line), std::nullopt, std::move(inheritance));
 }
 

@@ -136,7 +136,7 @@ Result<> lock_file(const std::string& path, int descriptor, StorageOptions optio
     std::this_thread::sleep_for(kAfterlifeCheck);
   }
   const auto began = std::chrono::steady_clock::now();
-  for (std::string loop_device; !shared && !(loop_device = find_loop_device(descriptor)).empty();) {
+  for (std::string loop_device; !shared && !options.claimed && !(loop_device = find_loop_device(descriptor)).empty();) {
     if (!may_detach_soon(loop_device, std::chrono::steady_clock::now() - began))
       return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
     std::this_thread::sleep_for(kAfterlifeCheck);

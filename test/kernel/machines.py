@@ -139,7 +139,9 @@ def python_files() -> list[str]:
     """Debian's interpreter, its library and the e2e scripts."""
     library = run(PYTHON, "-c", "import os; print(os.path.dirname(os.__file__))").strip()
     everything = (path for path in glob.glob(f"{library}/**", recursive=True) if "/config-" not in path)
-    return [PYTHON, *filter(os.path.isfile, everything), *glob.glob(f"{E2E}/**/*.py", recursive=True),
+    # The C library loads libgcc to end a daemon thread.
+    return [PYTHON, *filter(os.path.isfile, everything), *glob.glob("/lib/*/libgcc_s.so.1"),
+            *glob.glob(f"{E2E}/**/*.py", recursive=True),
             *glob.glob(f"{os.path.dirname(E2E)}/posix/*.py")]
 
 

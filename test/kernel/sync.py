@@ -4,6 +4,7 @@
 Each kernel loses its power after a sync, and runs the cases of e2e/files/stand_in_sync.py. Another guest has systemd
 and udev, and mounts a disk from fstab. Exit status 77, with a reason, where this cannot be tried."""
 
+import json
 import os
 import shutil
 import sys
@@ -14,8 +15,8 @@ from machines import E2E, PYTHON, Kernel, Machine, make_root, python_files, run,
 
 MODULES = ("configfs", "fuse", "loop", "virtio_pci", "virtio_blk")
 PROGRAMS = ("mount.corral", "mkfs.corral", "corral")
-# BusyBox has its own, with fewer options.
-UTILITIES = ("findmnt", "losetup", "umount")
+# BusyBox lacks these, or some of their options.
+UTILITIES = ("findmnt", "losetup", "umount", "fsck.gfs2")
 # The default interval would commit by itself before a slow guest has lost its power.
 MOUNT = "mount.corral -o commit=600 /dev/vda /mnt"
 WRITE = "for n in $(seq 20); do seq 1000 >/mnt/{0}$n; done"
@@ -66,13 +67,28 @@ class Linux61(Guest):
         self.assertIn("allow loop devices", guest.run("corral status /mnt | cat"))
         self.assertEqual(guest.run(f"umount /mnt && {MOUNT} 2>/dev/null && cat /mnt/file"), "kept")
 
+    def test_return_after_a_crash(self):
+        """The shell stays in the dead mount, which keeps the first stand-in."""
+        self.prepare()
+        guest = self.boot()
+        server = json.loads(guest.run(f"{MOUNT} && corral status --json /mnt | cat"))["mount"]["pid"]
+        guest.run(f"cd /mnt; number=$(stat -c %d /mnt); kill -9 {server}")
+        guest.run('until [ "$(stat -c %d /mnt)" != $number ] && stat -f /mnt; do sleep 1; done >/dev/null 2>&1')
+        self.assertIn("/dev/vda /mnt fuseblk.corral", guest.run("cat /proc/mounts"))
+        guest.run(f"{WRITE.format('sync')}; sync")
+        guest.stop()
+        guest = self.boot()
+        guest.run(MOUNT)
+        self.assertEqual(guest.run(COUNT.format("sync")), "20000")
+
     def test_cases(self):
         self.prepare([*python_files(), *(shutil.which(name, path="/usr/bin:/usr/sbin") for name in UTILITIES)])
         guest = self.boot()
         environment = ("PATH=/usr/sbin:/usr/bin:/bin CORRAL_TOOLS=/bin CORRAL_E2E_FAILURE_TIMEOUT=15 "
-                       f"CORRAL_SYNC_CALLS=sync,syncfs PYTHONPATH={E2E}:{E2E}/files")
+                       f"CORRAL_SYNC_CALLS=sync,syncfs PYTHONPATH={E2E}")
         for cases in ("Devices", "SingleNode", "Cluster"):
-            said = guest.run(f"{environment} {PYTHON} -m unittest --failfast stand_in_sync.{cases} </dev/null")
+            # As a script it adopts its mounts, which would otherwise kill it at a crash.
+            said = guest.run(f"{environment} {PYTHON} {E2E}/files/stand_in_sync.py --failfast {cases} </dev/null")
             print(f"{cases}: {said.splitlines()[-3]}", flush=True)
 
 

@@ -83,6 +83,29 @@ class OneHost(unittest.TestCase):
         self.host.process = None
 
 
+class SingleNode(OneHost):
+    def test_crash_beside_an_idle_shell(self):
+        image = self.host.inside("volume")
+        with open(image, "wb") as file:
+            file.truncate(64 << 20)
+        run(tool("mkfs.corral"), "-q", "-p", "lock_nolock", "-J", "8", image)
+        self.host.write("etc/fstab", "/volume /mydata corral _netdev 0 0\n")
+        self.host.start()
+        self.host.run("sync", "/mydata/ordered")
+        self.host.run("systemd-run", "--unit=idle", "--working-directory=/mydata", "sleep", "infinity")
+        server = json.loads(self.host.run("corral", "status", "--json", "/mydata").stdout)["mount"]["pid"]
+        self.host.run("sh", "-c", f"kill -9 {server}")
+        wait_until(lambda: self.host.run("stat", "-f", "/mydata", check=False).returncode == 0, "it is mounted", 60)
+        self.host.run("systemctl", "is-active", "mydata.mount")
+        self.power_off()
+        self.assertNotRegex(self.journal(), "Failed unmounting.*mydata")
+        root = os.path.join(self.host.directory, "look")
+        os.mkdir(root)
+        run(tool("mount.corral"), "-o", "ro", image, root)
+        self.addCleanup(run, "umount", root)
+        self.assertEqual(read(os.path.join(root, "ordered")), b"started\nstopped\n")
+
+
 class BootAndShutdown(OneHost):
     def work_and_power_off(self, slots=1):
         self.host.run("corral", "service", "add", "worker", "--command", SERVICE)

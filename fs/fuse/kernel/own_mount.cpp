@@ -37,7 +37,29 @@ int open_fuse_handle(int anchor, KernelControl::Target target, int flags) {
   std::memcpy(memory.data() + sizeof(file_handle), words.data(), sizeof(words));
   return open_by_handle_at(anchor, handle, flags | O_CLOEXEC);
 }
+
+Result<FileDescriptor> create_mount(const SuperblockName& name, int fuse_device, bool read_only) {
+  const bool is_plain = name.block_device.empty();
+  TRY(const FileDescriptor context,
+      descriptor_or_error(syscall(SYS_fsopen, is_plain ? "fuse" : "fuseblk", kMountCloseOnExec)));
+  std::vector<std::pair<std::string, std::string>> options{
+      {"source", is_plain ? "corral" : name.block_device}, {"rootmode", "40000"}, {"user_id", "0"}, {"group_id", "0"}};
+  if (fuse_device >= 0) options.emplace_back("fd", std::to_string(fuse_device));
+  options.insert(options.end(), name.security_options.begin(), name.security_options.end());
+  for (const auto& [key, value] : options)
+    if (syscall(SYS_fsconfig, context.get(), kConfigSetString, key.c_str(), value.c_str(), 0) != 0) return fail(errno);
+  if (read_only && syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "ro", nullptr, 0) != 0) return fail(errno);
+  if (syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) != 0) return fail(errno);
+  return descriptor_or_error(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0));
+}
 }  // namespace
+
+Result<FileDescriptor> mount_superblock(const SuperblockName& name, int fuse_device) {
+  Result<FileDescriptor> mount = create_mount(name, fuse_device, false);
+  // The kernel refuses to change whether the superblock is read-only.
+  if (!mount && mount.error().code() == EBUSY) return create_mount(name, fuse_device, true);
+  return mount;
+}
 
 /// handle_to_path() in fs/fhandle.c checks the capability before it finds that a pipe has no handles.
 Result<> check_file_handles() {
@@ -99,32 +121,10 @@ OwnMount::Origin OwnMount::set_origin(Origin origin) {
 
 /// If the superblock is gone the kernel cannot make a new one, because the FUSE device is in use. Linux 5.10 checks for
 /// the options before it looks for the superblock.
-Result<FileDescriptor> OwnMount::create_mount(int fuse_device, bool read_only) const {
-  const bool is_plain = name_.block_device.empty();
-  TRY(const FileDescriptor context,
-      descriptor_or_error(syscall(SYS_fsopen, is_plain ? "fuse" : "fuseblk", kMountCloseOnExec)));
-  std::vector<std::pair<std::string, std::string>> options{{"source", is_plain ? "corral" : name_.block_device},
-                                                           {"fd", std::to_string(fuse_device)},
-                                                           {"rootmode", "40000"},
-                                                           {"user_id", "0"},
-                                                           {"group_id", "0"}};
-  options.insert(options.end(), name_.security_options.begin(), name_.security_options.end());
-  for (const auto& [key, value] : options)
-    if (syscall(SYS_fsconfig, context.get(), kConfigSetString, key.c_str(), value.c_str(), 0) != 0) return fail(errno);
-  if (read_only && syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "ro", nullptr, 0) != 0) return fail(errno);
-  if (syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) != 0) return fail(errno);
-  return descriptor_or_error(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0));
-}
-
 Result<FileDescriptor> OwnMount::detached_mount() {
   const std::lock_guard lock(mount_mutex_);
   if (shrinking_mount_) return descriptor_or_error(fcntl(shrinking_mount_.get(), F_DUPFD_CLOEXEC, 0));
-  return fuse_device_.open_with([this](int fuse_device) {
-    Result<FileDescriptor> mount = create_mount(fuse_device, false);
-    // The kernel refuses to change whether the superblock is read-only.
-    if (!mount && mount.error().code() == EBUSY) return create_mount(fuse_device, true);
-    return mount;
-  });
+  return fuse_device_.open_with([this](int fuse_device) { return mount_superblock(name_, fuse_device); });
 }
 
 Result<FileDescriptor> OwnMount::open_root(const std::function<void()>& before_open) {

@@ -29,11 +29,17 @@ namespace corral {
 
 /// What identifies a mounted superblock to fsconfig(2).
 struct SuperblockName {
+  using SecurityOptions = std::vector<std::pair<std::string, std::string>>;
+
   std::string block_device;  ///< the source of a fuseblk mount, or empty for the type fuse
   /// SELinux refuses a second mount with other contexts (selinux_set_mnt_opts()). The values have no quotes.
-  std::vector<std::pair<std::string, std::string>> security_options{};
+  SecurityOptions security_options{};
   dev_t device = 0;  ///< st_dev of its files
 };
+
+/// Makes a detached mount, without a request. With -1 for the /dev/fuse descriptor, a fuseblk superblock is only found
+/// and never created (fuse_fill_super() in fs/fuse/inode.c).
+Result<FileDescriptor> mount_superblock(const SuperblockName& name, int fuse_device);
 
 /// Whether this process may call open_by_handle_at(2). It needs no mount.
 Result<> check_file_handles();
@@ -96,7 +102,6 @@ class OwnMount {
   Result<FileDescriptor> open_watched(int flags, const std::function<int()>& open);
   Result<FileDescriptor> open_root_of(const FileDescriptor& mount);
   FileDescriptor visible_mount() const;
-  Result<FileDescriptor> create_mount(int fuse_device, bool read_only) const;
 
   const SuperblockName name_;
   ClonedDevice& fuse_device_;

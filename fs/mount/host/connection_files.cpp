@@ -33,6 +33,15 @@ FileDescriptor open_connection_file(KernelMount::DeviceNumber mount, std::string
   return FileDescriptor(openat(connections.get(), path.c_str(), access | O_CLOEXEC));
 }
 
+/// The file is empty once its connection is gone (fuse_conn_waiting_read() in fs/fuse/control.c). It cannot seek.
+std::optional<bool> has_superblock(const FileDescriptor& waiting) {
+  const FileDescriptor file(open(fmt::format("/proc/self/fd/{}", waiting.get()).c_str(), O_RDONLY | O_CLOEXEC));
+  char digit = 0;
+  const ssize_t length = file ? read(file.get(), &digit, 1) : -1;
+  if (length < 0 && errno != ENOENT) return std::nullopt;
+  return length > 0;
+}
+
 std::optional<std::size_t> count_waiting_requests(KernelMount::DeviceNumber mount) {
   const FileDescriptor file = open_connection_file(mount, "waiting", O_RDONLY);
   std::array<char, 32> text{};

@@ -19,6 +19,9 @@ namespace corral {
 /// empty, and errno is set. The descriptor refers to this very connection, even if another mount gets its number later.
 FileDescriptor open_connection_file(KernelMount::DeviceNumber mount, std::string_view name, int access = O_WRONLY);
 
+/// Whether the superblock exists whose file "waiting" this is. Nothing if that cannot be found out.
+std::optional<bool> has_superblock(const FileDescriptor& waiting);
+
 /// The requests that the kernel has made and that have no reply yet, including those that wait for a background slot.
 std::optional<std::size_t> count_waiting_requests(KernelMount::DeviceNumber mount);
 

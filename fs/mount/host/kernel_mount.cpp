@@ -147,9 +147,12 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
 
   Result<> mounted;
   if (!request_.sync_device.empty()) {
-    mounted = mount_on_sync_device(block_options, log);
+    mounted = mount_under_own_name(request_.sync_device, block_options, log);
   } else if (request_.claimed) {
     mounted = mount_placeholder(block_options);
+  } else if (claim_) {
+    TRY(const LoopDevice loop, LoopDevice::attach_stand_in(request_.source, request_.volume));
+    mounted = mount_under_own_name(loop.path, block_options, log);
   } else if (is_block_device(request_.source)) {
     mounted = mount_as_block_device(stable_device_path(request_.source), block_options);
     if (!mounted && mounted.error().code() == EBUSY && claim_device()) mounted = mount_placeholder(block_options);
@@ -166,11 +169,11 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
   return mounted;
 }
 
-Result<> KernelMount::mount_on_sync_device(const std::string& options, const Logger& log) {
-  const std::string& device = request_.sync_device;
+/// `device` is a stand-in.
+Result<> KernelMount::mount_under_own_name(const std::string& device, const std::string& options, const Logger& log) {
   if (request_.claimed || !names_path(request_.source)) return mount_as_block_device(device, options);
   const std::string name = stable_device_path(request_.source);
-  if (is_block_device(request_.source) && !claim_device())
+  if (!claim_ && is_block_device(request_.source) && !claim_device())
     return fail(errno, "{} is in use, or already mounted on {}", name, request_.directory);
   const Result<DeviceAlias> alias = DeviceAlias::make(device, name);
   if (!alias) log.warning("the mount table will show {} in place of {}: {}", device, name, alias.error().describe());

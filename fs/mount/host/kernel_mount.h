@@ -92,6 +92,8 @@ class KernelMount {
   };
   Saved save() const { return {device_number_, block_device_, backing_device_info_, utab_.line()}; }
   int claim() const { return claim_.get(); }
+  /// Before mount(): the device is claimed through this descriptor, if there is one (dead_superblock.h).
+  void adopt_claim(FileDescriptor claim) { claim_ = std::move(claim); }
   /// Lets other programs use the block device, which they expect as soon as umount(2) returns.
   void release_claim();
   void restore(const Saved& saved, Request request, FileDescriptor claim);
@@ -118,7 +120,7 @@ class KernelMount {
   /// Opens the block device exclusively. False where another program or mount of this host has done so already.
   bool claim_device();
   Result<> mount_placeholder(const std::string& options);
-  Result<> mount_on_sync_device(const std::string& options, const Logger& log);
+  Result<> mount_under_own_name(const std::string& device, const std::string& options, const Logger& log);
   Result<> mount_as_block_device(const std::string& device, const std::string& options,
                                  const DeviceAlias* alias = nullptr);
   Result<> mount_plain(const std::string& options);

@@ -109,15 +109,9 @@ KernelMount::Request MountParts::mount_request() const {
 
 SuperblockName MountParts::superblock_name() const {
   const KernelMount::DeviceNumber number = kernel_mount.device_number();
-  SuperblockName name{.block_device = kernel_mount.block_device(), .device = makedev(number.major, number.minor)};
-  for (const std::string_view option : MountArguments::split_options(arguments.security_options)) {
-    const std::size_t equals = option.find('=');
-    if (equals == std::string_view::npos) continue;
-    std::string value(option.substr(equals + 1));
-    std::erase(value, '"');
-    name.security_options.emplace_back(option.substr(0, equals), std::move(value));
-  }
-  return name;
+  return {.block_device = kernel_mount.block_device(),
+          .security_options = arguments.security_contexts(),
+          .device = makedev(number.major, number.minor)};
 }
 
 void MountParts::make_front(FileDescriptor channel, Filesystem* filesystem, std::optional<RequestsInFlight> in_flight,

@@ -19,6 +19,7 @@ MountService::MountService(MountArguments arguments, LogSink& log, Origin origin
   mount_.killed_at_start = std::move(origin.killed);
   if (!origin.crashed) return;
   mount_.crashed_volume = origin.crashed->volume;
+  mount_.kernel_mount.adopt_claim(std::move(origin.claim));
   mount_.upgrade.inherit(*origin.crashed);
 }
 

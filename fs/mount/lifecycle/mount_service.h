@@ -28,6 +28,7 @@ class MountService {
     Result<bool> clustered;                    ///< for a new mount: the result of first_look.h
     std::vector<JobProcess> killed{};          ///< for a new mount: the lock holders that mount.corral has killed
     std::optional<SavedMount> crashed{};       ///< for a new mount: the single-node mount that it replaces by itself
+    FileDescriptor claim{};                    ///< with `crashed`: as for KernelMount::adopt_claim()
   };
   /// Makes its event loop: after any fork.
   MountService(MountArguments arguments, LogSink& log, Origin origin);

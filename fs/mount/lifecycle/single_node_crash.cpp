@@ -12,6 +12,7 @@
 #include "fs/mount/events/event_hooks.h"
 #include "fs/mount/lifecycle/own_event.h"
 #include "fs/mount/lifecycle/single_node_return.h"
+#include "fs/mount/users/kernel_locks.h"
 #include "fs/mount/users/lock_holders.h"
 #include "fs/mount/users/loss_report.h"
 
@@ -39,7 +40,8 @@ class CrashedMount {
         predecessors_(std::move(predecessors)),
         supervisor_(supervisor),
         log_(log),
-        locks_(mount, log) {}
+        locks_(mount, log),
+        superblock_(arguments.device, arguments.security_contexts()) {}
 
   /// The next mount can take over the record when this has returned.
   void end(Result<SharedTable> table, const std::string& death) {
@@ -53,8 +55,8 @@ class CrashedMount {
     report(ended, death);
   }
 
-  Result<ReturnLock> await() {
-    return await_return(arguments_, number_, locks_, [this] { return obstacle(); }, log_);
+  Result<ReturnAttempt> await() {
+    return await_return(arguments_, number_, superblock_, [this] { return obstacle(); }, log_);
   }
 
  private:
@@ -127,11 +129,12 @@ class CrashedMount {
   const SupervisorLink& supervisor_;
   const Logger& log_;
   KernelLocks locks_;
+  DeadSuperblock superblock_;
   std::map<std::uint32_t, std::uint64_t> awaited_;  ///< as for still_running()
 };
 
-Result<ReturnLock> end_and_await(const MountArguments& arguments, std::unique_ptr<Inheritance> inheritance,
-                                 const SupervisorLink& supervisor, const Logger& log) {
+Result<ReturnAttempt> end_and_await(const MountArguments& arguments, std::unique_ptr<Inheritance> inheritance,
+                                    const SupervisorLink& supervisor, const Logger& log) {
   const std::string death = describe_crash(inheritance->crash().value_or(Inheritance::Crash()).signal);
   const SavedMount& saved = inheritance->saved();
   CrashedMount mount(arguments,
@@ -156,13 +159,14 @@ void replace_crashed_mount(const MountArguments& arguments, const std::vector<st
   OwnedDescriptors kept;
   for (const char* name : {"state", "options", "supervisor"})
     kept.emplace(name, inheritance->descriptor(name));
-  const Result<ReturnLock> lock = end_and_await(arguments, std::move(inheritance), supervisor, log);
-  if (!lock) {
-    log.warning("{}: not mounting again, because {}", arguments.directory, lock.error().describe());
+  const Result<ReturnAttempt> attempt = end_and_await(arguments, std::move(inheritance), supervisor, log);
+  if (!attempt) {
+    log.warning("{}: not mounting again, because {}", arguments.directory, attempt.error().describe());
     return;
   }
   NamedDescriptors passed = numbers_of(kept);
-  passed[kReturnDescriptor] = lock->descriptor();
+  passed[kReturnDescriptor] = attempt->lock.descriptor();
+  passed["claim"] = attempt->claim.get();
   const FileDescriptor program = open_own_program();
   flush_log();
   const int error = ProcessExec(program.get(), command_line, passed).run();

@@ -4,13 +4,8 @@
 #include <chrono>
 #include <csignal>
 
-#include <sys/sysmacros.h>
-
-#include "base/disk/device_users.h"
-#include "base/process/filesystem_users.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "fs/mount/host/dead_mount.h"
-#include "fs/mount/users/lock_holders.h"
 
 namespace corral {
 
@@ -45,37 +40,33 @@ Result<> keep_covered(const MountArguments& arguments, KernelMount::DeviceNumber
   return {};
 }
 
-Task<Result<>> try_device(EventLoop& loop, const MountArguments& arguments) {
+Task<Result<>> try_device(EventLoop& loop, const MountArguments& arguments, bool is_claimed) {
   const cluster::Purpose purpose = arguments.filesystem.read_only ? cluster::Purpose::read : cluster::Purpose::write;
-  CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, purpose));
+  CO_TRY(const auto opened, co_await cluster::open_volume(loop, arguments.device, purpose, is_claimed));
   co_await opened.device->close();
   co_return Result<>{};
 }
-
-/// The mount itself reports all other errors.
-std::string why_device_is_busy(const MountArguments& arguments, KernelMount::DeviceNumber dead,
-                               const KernelLocks& locks) {
-  EventLoop loop;
-  const Result<> opened = loop.run_until_done(try_device(loop, arguments));
-  if (opened || opened.error().code() != EBUSY) return {};
-  const std::vector<NamedProcess> users = processes_on_filesystem(makedev(dead.major, dead.minor));
-  if (users.empty() || !locks.has_superblock()) return opened.error().describe();
-  return "the kernel holds the device until these processes have left the dead mount: " + describe_holders(users);
-}
 }  // namespace
 
-Result<ReturnLock> await_return(const MountArguments& arguments, KernelMount::DeviceNumber dead,
-                                const KernelLocks& locks, const std::function<std::string()>& obstacle,
-                                const Logger& log) {
+Result<ReturnAttempt> await_return(const MountArguments& arguments, KernelMount::DeviceNumber dead,
+                                   const DeadSuperblock& superblock, const std::function<std::string()>& obstacle,
+                                   const Logger& log) {
   std::string told;
   for (auto pause = kFirstReturnPause;; pause = std::min(2 * pause, kLongestReturnPause)) {
     TRY_VOID(pause_unless_signalled(pause));
     std::string reason = obstacle();
     Result<ReturnLock> lock = ReturnLock::try_exclusive(arguments.device);
-    if (!lock && lock.error().code() != EAGAIN) return lock;
+    if (!lock && lock.error().code() != EAGAIN) return std::unexpected(lock.error());
     if (lock) TRY_VOID(keep_covered(arguments, dead, log));
-    if (lock && reason.empty()) reason = why_device_is_busy(arguments, dead, locks);
-    if (lock && reason.empty()) return lock;
+    if (lock && reason.empty()) {
+      // Killed processes usually release the device before the pauses have grown. The mount then keeps its st_dev.
+      FileDescriptor claim = superblock.hold();
+      if (claim && pause < kLongestReturnPause) continue;
+      EventLoop loop;
+      const Result<> opened = loop.run_until_done(try_device(loop, arguments, static_cast<bool>(claim)));
+      if (opened) return ReturnAttempt{*std::move(lock), std::move(claim)};
+      reason = opened.error().describe();
+    }
     // The killed processes usually exit before the pauses have grown.
     if (pause == kLongestReturnPause && !reason.empty() && std::exchange(told, reason) != reason)
       log.warning("{}: waiting to mount again: {}", arguments.directory, reason);

@@ -9,15 +9,22 @@
 
 #include "base/disk/return_lock.h"
 #include "base/log.h"
+#include "fs/mount/host/dead_superblock.h"
+#include "fs/mount/host/kernel_mount.h"
 #include "fs/mount/options/mount_arguments.h"
-#include "fs/mount/users/kernel_locks.h"
 
 namespace corral {
 
-/// Returns when the device is free and `obstacle` returns nothing. Logs each new reason to wait. Fails if the dead
-/// mount is unmounted or replaced, if it cannot be exchanged safely, or at SIGTERM or SIGINT, which must be blocked.
-Result<ReturnLock> await_return(const MountArguments& arguments, KernelMount::DeviceNumber dead,
-                                const KernelLocks& locks, const std::function<std::string()>& obstacle,
-                                const Logger& log);
+struct ReturnAttempt {
+  ReturnLock lock;
+  FileDescriptor claim;  ///< the dead superblock, if it still has the device
+};
+
+/// Returns when the volume can be opened and `obstacle` returns nothing. Logs each new reason to wait. Fails if the
+/// dead mount is unmounted or replaced, if it cannot be exchanged safely, or at SIGTERM or SIGINT, which must be
+/// blocked.
+Result<ReturnAttempt> await_return(const MountArguments& arguments, KernelMount::DeviceNumber dead,
+                                   const DeadSuperblock& superblock, const std::function<std::string()>& obstacle,
+                                   const Logger& log);
 
 }  // namespace corral

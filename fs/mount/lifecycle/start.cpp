@@ -123,7 +123,7 @@ Task<Result<>> mount_volume(MountParts& mount, Result<bool> clustered) {
   CO_TRY_VOID(watch_signals(mount));
   if (mount.crashed_volume) unblock_mount_signals();
   mount.new_life();
-  Result<> begun = co_await mount.life->begin(mount.is_clustered(), false);
+  Result<> begun = co_await mount.life->begin(mount.is_clustered(), mount.kernel_mount.claim() >= 0);
   if (begun) {
     mount.volume = {mount.life->filesystem().superblock().uuid, mount.life->filesystem().superblock().lock_table};
     mount.facts = VolumeFacts::of(mount.life->filesystem());

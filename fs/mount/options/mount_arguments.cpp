@@ -162,6 +162,18 @@ MountOptions default_mount_options() {
   return options;
 }
 
+std::vector<std::pair<std::string, std::string>> MountArguments::security_contexts() const {
+  std::vector<std::pair<std::string, std::string>> contexts;
+  for (const std::string_view option : split_options(security_options)) {
+    const std::size_t equals = option.find('=');
+    if (equals == std::string_view::npos) continue;
+    std::string value(option.substr(equals + 1));
+    std::erase(value, '"');
+    contexts.emplace_back(option.substr(0, equals), std::move(value));
+  }
+  return contexts;
+}
+
 Result<> MountArguments::add_options(std::string_view options) {
   for (const std::string_view option : split_options(options)) {
     std::size_t equals = option.find('=');

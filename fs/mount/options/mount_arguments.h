@@ -75,6 +75,8 @@ struct MountArguments {
   void remounted(unsigned long flags);
   /// A comma within quotes belongs to the value (SELinux contexts).
   static std::vector<std::string_view> split_options(std::string_view options);
+  /// `security_options` as names and values, without quotes.
+  std::vector<std::pair<std::string, std::string>> security_contexts() const;
 
  private:
   Result<bool> add_foreign_option(std::string_view name, std::string_view value, bool has_value);

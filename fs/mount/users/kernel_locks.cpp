@@ -121,12 +121,8 @@ KernelLocks::KernelLocks(const NotedMount& mount, const Logger& log)
   note_.set_valid(false);
 }
 
-/// The file is empty once its connection is gone (fuse_conn_waiting_read() in fs/fuse/control.c). It cannot seek.
 bool KernelLocks::has_superblock() const {
-  if (!connection_) return is_connection_unknown_;
-  const FileDescriptor file(open(fmt::format("/proc/self/fd/{}", connection_.get()).c_str(), O_RDONLY | O_CLOEXEC));
-  char digit = 0;
-  return file ? read(file.get(), &digit, 1) != 0 : errno != ENOENT;
+  return connection_ ? corral::has_superblock(connection_).value_or(true) : is_connection_unknown_;
 }
 
 /// /proc/locks names no process for an OFD lock, and hides the lock of one that has exited from a container. fdinfo has

@@ -31,10 +31,9 @@ class KernelLocks {
   /// This also notes the locked files, so that a mount command refuses while they are open (lock_holders.h).
   Found look();
 
+ private:
   /// False once the kernel has released the superblock, whose device number may then be reused.
   bool has_superblock() const;
-
- private:
   void note(const std::set<BlockNo>& files);
 
   KernelMount::DeviceNumber mount_;

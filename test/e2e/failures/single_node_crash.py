@@ -82,9 +82,9 @@ class CrashTest(support.MountedTest):
         """The dead mount of a URL holds no device."""
         if shutil.which("tgtd") is None:
             self.skipTest("there is no tgtd")
-        target = Target(self.volume.image)
-        self.addCleanup(target.stop)
-        return f"iscsi://{target.address}:{target.port}/{TARGET}/1"
+        self.target = Target(self.volume.image)
+        self.addCleanup(self.target.stop)
+        return f"iscsi://{self.target.address}:{self.target.port}/{TARGET}/1"
 
     def crash(self, number=signal.SIGKILL):
         server = self.volume.server()
@@ -324,16 +324,43 @@ class Return(CrashTest):
         os.mkdir(bound)
         run("mount", "--bind", self.root, bound)
         self.addCleanup(run, "umount", bound)
-        holds_device = os.stat(self.root).st_dev == os.stat(device).st_rdev
-        shell = self.script(READY)
-        self.crash()
-        if holds_device:
-            self.await_wait_for(*shell)
-            self.kill(shell)
-        self.await_return()
+        self.crash_beside_idle_shells(device)
+        self.assertEqual(self.mounts("SOURCE"), [device])
+        self.refuses(errno.EBUSY, os.open, device, os.O_RDONLY | os.O_EXCL)
         self.refuses(errno.ENOTCONN, os.statvfs, bound)
         self.supervisor.terminate()
         self.assertEqual((self.supervisor.wait(120), self.mounts()), (0, []))
+        os.close(os.open(device, os.O_RDONLY | os.O_EXCL))
+
+    def test_image_with_a_working_directory(self):
+        self.crash_beside_idle_shells(self.volume.image)
+        self.volume.umount()
+        run(tool("fsck.corral"), "-n", self.volume.image)
+
+    def crash_beside_idle_shells(self, device):
+        """Each crash leaves one more shell in a dead mount, and one with a private copy of it."""
+        shells = []
+        for name in ("first", "second"):
+            shells += self.script(READY) + self.script(f"cd /; exec unshare --mount sh -c '{READY}'")
+            self.crash()
+            self.await_return()
+            self.write(name, b"new")
+            run("sync", "-f", self.root, check=False)
+            run(tool("corral"), "upgrade", self.root)
+        self.check({}, {"shells": shells})
+        self.kill(shells)
+        self.assertIn("in use", run(tool("fsck.corral"), "-y", device, check=False).stderr)
+        self.assertEqual((self.read("first"), self.read("second")), (b"new", b"new"))
+
+    def test_it_waits_for_a_disk_that_is_away(self):
+        self.mount_in_foreground(device=self.url())
+        with self.crashed_before_a_successor():
+            self.target.stop()
+        try:
+            wait_until(lambda: b"waiting to mount again" in read(self.log), "the log says why", 120)
+        finally:
+            self.target.start()
+        self.await_return()
 
     def test_umount_ends_the_wait(self):
         self.mount_in_foreground()
