@@ -134,7 +134,7 @@ def listing(folder, seconds):
 def locks(program, seconds):
     """In place of counting: the program says how often it took a lock."""
     def work():
-        done = subprocess.run([program, "ping_pong", "fcntl", "locked", str(seconds), "2"], check=True,
+        done = subprocess.run([program, "locked", str(seconds), "2"], check=True,
                               stdout=subprocess.PIPE, text=True)
         return round(float(done.stdout.split()[0]) * seconds)
     return work

@@ -7,6 +7,7 @@ chooses the volumes' block size (default 4096).
 import contextlib
 import ctypes
 import errno
+import fcntl
 import hashlib
 import json
 import lzma
@@ -89,6 +90,11 @@ def in_own_mounts(*command, keep=None):
     """The command, run in a mount namespace of its own with none of the tests' mounts but the one on `keep`."""
     program = os.path.join(os.path.dirname(os.path.abspath(__file__)), "own_mounts.py")
     return ["python3", program, *(["--keep", keep] if keep else []), *command]
+
+
+def shut_down(descriptor: int, how: int) -> None:
+    """Withdraws a mount with XFS_IOC_GOINGDOWN. `how` is 0 to write everything first, 1 the log, and 2 nothing."""
+    fcntl.ioctl(descriptor, 0x8004587D, struct.pack("I", how))
 
 
 def why_not_here():

@@ -3,13 +3,11 @@
 
 import contextlib
 import errno
-import fcntl
 import json
 import os
 import pty
 import signal
 import socket
-import struct
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
@@ -21,7 +19,6 @@ from support import run, tool, wait_until
 
 AS_USER = "setpriv --reuid 4001 --regid 4001 --clear-groups"
 AS_OTHER = "setpriv --reuid 4002 --regid 4002 --clear-groups"
-SHUT_DOWN, WRITE_NOTHING = 0x8004587D, 2  # XFS_IOC_GOINGDOWN, XFS_FSOP_GOING_FLAGS_NOLOGFLUSH
 # A script reports its PID, and then waits.
 READY = "echo $$; exec sleep 600"
 
@@ -106,7 +103,7 @@ class Fence(JobTest):
         ended = {"cp": self.script(f"cp /etc/passwd one; {READY}"),
                  "lock": self.script(f"exec 9< lock; flock 9; {READY}"),
                  "descriptor": self.script(f"exec 9>> file; {READY}")}
-        fcntl.ioctl(self.open(self.victim.root), SHUT_DOWN, struct.pack("I", WRITE_NOTHING))
+        support.shut_down(self.open(self.victim.root), 2)
         wait_until(lambda: not any(map(runs, sum(ended.values(), []))), "the kills")
         self.check(ended, spared)
         self.assertEqual(read(self.other.path("file")), OLD)

@@ -2,11 +2,9 @@
 """Calls the resource agent as Pacemaker does. In any state of a mount, the agent never mounts a second one over it, and
 never reports an existing mount as stopped."""
 
-import fcntl
 import os
 import shutil
 import signal
-import struct
 import subprocess
 import unittest
 from xml.etree import ElementTree
@@ -16,7 +14,6 @@ from support import run, wait_until
 
 AGENT = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../../tools/package/ocf/Filesystem")
 SUCCESS, FAILED, NOT_INSTALLED, MISCONFIGURED, NOT_RUNNING = 0, 1, 5, 6, 7
-SHUT_DOWN = 0x8004587D  # XFS_IOC_GOINGDOWN
 
 
 class Agent(unittest.TestCase):
@@ -43,7 +40,7 @@ class Agent(unittest.TestCase):
     def withdraw_mount(self):
         """Withdraws the mount, as if the node had been fenced."""
         top = os.open(self.volume.root, os.O_RDONLY)
-        fcntl.ioctl(top, SHUT_DOWN, struct.pack("I", 1))
+        support.shut_down(top, 1)
         os.close(top)
 
     def begin(self, *command, **how):

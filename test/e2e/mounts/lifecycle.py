@@ -2,7 +2,6 @@
 """mount.corral itself: options and errors, the daemon, every way in which a mount ends, what the kernel answers alone."""
 
 import errno
-import fcntl
 import json
 import mmap
 import os
@@ -338,7 +337,6 @@ class BlockDevice(MountedTest):
 
     def test_shut_down(self):
         """By the ioctl that XFS and ext4 have: what was synced is there afterwards, the rest if it is asked for."""
-        shut_down = 0x8004587d  # XFS_IOC_GOINGDOWN
         for how in (0, 1, 2):
             with self.subTest(how=how):
                 with open(self.path(f"synced-{how}"), "wb") as file:
@@ -349,11 +347,11 @@ class BlockDevice(MountedTest):
                 top = os.open(self.volume.root, os.O_RDONLY)
                 os.seteuid(65534)
                 try:
-                    self.refuses(errno.EPERM, fcntl.ioctl, top, shut_down, struct.pack("I", how))
+                    self.refuses(errno.EPERM, support.shut_down, top, how)
                 finally:
                     os.seteuid(0)
-                self.refuses(errno.EINVAL, fcntl.ioctl, top, shut_down, struct.pack("I", 3))
-                fcntl.ioctl(top, shut_down, struct.pack("I", how))
+                self.refuses(errno.EINVAL, support.shut_down, top, 3)
+                support.shut_down(top, how)
                 os.close(top)
                 self.refuses(errno.EIO, os.mkdir, self.path("folder"))
                 self.refuses(errno.EIO, open, self.path(f"synced-{how}"), "ab")
