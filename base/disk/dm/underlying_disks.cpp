@@ -106,6 +106,21 @@ class Walk {
   const MapTypes& types_;
   std::vector<UnderlyingDisk> disks_;
 };
+
+/// An emulated NVMe, SATA or SAS controller has an ordinary driver, so its PCI IDs tell. The vendors are Amazon,
+/// Google, Microsoft, QEMU (two), VMware, Xen and VirtualBox (pci.ids).
+bool is_below_hypervisor(const files::path& device) {
+  constexpr std::array<std::string_view, 5> kDrivers{"hv_storvsc", "virtio_scsi", "virtio_blk", "vmw_pvscsi", "vbd"};
+  constexpr std::array<std::string_view, 8> kVendors{"0x1d0f", "0x1ae0", "0x1414", "0x1af4",
+                                                     "0x1b36", "0x15ad", "0x5853", "0x80ee"};
+  std::error_code none;
+  for (files::path above = files::canonical(device, none); above.has_relative_path(); above = above.parent_path()) {
+    if (std::ranges::count(kDrivers, files::read_symlink(above / "driver", none).filename().string()) != 0) return true;
+    for (const char* file : {"vendor", "subsystem_vendor"})
+      if (std::ranges::count(kVendors, first_line(above / file)) != 0) return true;
+  }
+  return false;
+}
 }  // namespace
 
 Result<std::vector<UnderlyingDisk>> underlying_disks(dev_t device, const files::path& sys, const MapTypes& types) {
@@ -129,11 +144,12 @@ bool is_on_multipath(const std::string& device) {
 }
 
 bool is_paravirtual(const std::string& disk, const files::path& sys) {
-  constexpr std::array<std::string_view, 5> kDrivers{"hv_storvsc", "virtio_scsi", "virtio_blk", "vmw_pvscsi", "vbd"};
-  std::error_code none;
-  for (files::path above = files::canonical(sys / "block" / disk, none); above.has_relative_path();
-       above = above.parent_path())
-    if (std::ranges::count(kDrivers, files::read_symlink(above / "driver", none).filename().string()) != 0) return true;
+  if (is_below_hypervisor(sys / "block" / disk)) return true;
+  // A shared NVMe namespace belongs to a subsystem, which links to its controllers (nvme_init_subsystem()).
+  std::error_code error;
+  for (files::directory_iterator at(sys / "block" / disk / "device", error), end; !error && at != end;
+       at.increment(error))
+    if (at->path().filename().string().starts_with("nvme") && is_below_hypervisor(at->path())) return true;
   return false;
 }
 

@@ -41,7 +41,7 @@ std::vector<UnderlyingDisk> disks_under(const std::string& device);
 
 /// Whether the named device is on a disk with dm-multipath, or with several paths of native NVMe multipath.
 bool is_on_multipath(const std::string& device);
-/// True for a disk of Hyper-V, KVM, VMware or Xen, whose host may fail paths over unseen. `disk` is a name like "sda".
+/// True for a hypervisor's or a cloud's disk, whose host may fail paths over unseen. `disk` is a name like "sda".
 bool is_paravirtual(const std::string& disk, const std::filesystem::path& sys = "/sys");
 /// True if I/O may stall for a path failover, on this host or in its hypervisor.
 bool may_fail_over(const std::string& device);

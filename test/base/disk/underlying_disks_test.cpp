@@ -52,7 +52,13 @@ class Devices {
     }
     types_[makedev(253, minor)] = std::move(types);
   }
-  void set(const std::string& attribute) { put(attribute, "1"); }
+  void set(const std::string& attribute, const std::string& value = "1") { put(attribute, value); }
+  /// Both paths are relative to the root of sysfs.
+  void link(const std::string& name, const std::string& target) {
+    files::create_directories((sys_ / name).parent_path());
+    files::create_directories(sys_ / target);
+    files::create_directory_symlink(sys_ / target, sys_ / name);
+  }
   void remove(const std::string& name) { files::remove_all(sys_ / "devices" / name); }
 
   Result<std::vector<UnderlyingDisk>> beneath(unsigned major, unsigned minor) const {
@@ -172,4 +178,28 @@ TEST_CASE("mapped files of other processes count as writers of a disk until they
   devices.set("dm-2/dm/suspended");
   devices.remove("dm-3");
   CHECK(writers().empty());
+}
+
+TEST_CASE("a hypervisor's disk is recognized by its driver or its controller's vendor") {
+  Devices devices;
+  devices.link("block/nvme0n1", "devices/real/nvme/nvme0/nvme0n1");
+  devices.set("real/vendor", "0x144d");
+  devices.set("real/subsystem_vendor", "0x144d");
+  CHECK(!is_paravirtual("nvme0n1", devices.sys()));
+
+  devices.link("block/vda", "devices/virtio0/block/vda");
+  devices.link("devices/virtio0/driver", "drivers/virtio_blk");
+  CHECK(is_paravirtual("vda", devices.sys()));
+
+  devices.link("block/sda", "devices/emulated/host0/block/sda");
+  devices.set("emulated/vendor", "0x1000");
+  devices.set("emulated/subsystem_vendor", "0x15ad");
+  CHECK(is_paravirtual("sda", devices.sys()));
+
+  devices.link("block/nvme1n1", "devices/virtual/subsystem1/nvme1n1");
+  devices.link("devices/virtual/subsystem1/nvme1n1/device", "devices/virtual/subsystem1");
+  devices.link("devices/virtual/subsystem1/nvme1", "devices/cloud/nvme/nvme1");
+  CHECK(!is_paravirtual("nvme1n1", devices.sys()));
+  devices.set("cloud/vendor", "0x1d0f");
+  CHECK(is_paravirtual("nvme1n1", devices.sys()));
 }
