@@ -43,7 +43,6 @@ namespace {
 int run_command(int argc, char** argv) {
   CLI::App app("Administers Corral volumes.", "corral");
   app.formatter(std::make_shared<corral::HelpFormatter>());
-  app.failure_message(corral::explain_usage_error);
   app.set_version_flag("--version,-V", corral::cluster::program_version("corral"));
   app.require_subcommand(1);
   int status = 0;
@@ -78,6 +77,7 @@ int run_command(int argc, char** argv) {
   corral::DoctorCommand doctor(app, status);
   corral::QualifyCommand qualify(app, status);
   corral::normalize_input(app);
+  app.failure_message(corral::explain_usage_error);
   std::vector<const char*> words(argv, argv + argc);
   if (argc > 1 && std::string_view(words[1]) == "help") {
     // Only the names of commands stay, because an option could take --help as its value.

@@ -4,6 +4,8 @@
 
 #include <fmt/format.h>
 
+#include "tools/input/typed_input.h"
+
 namespace corral {
 
 namespace {
@@ -68,7 +70,7 @@ std::string explain_usage_error(const CLI::App* app, const CLI::Error& error) {
     return fmt::format("{0}: there is no command '{1}'; {0} --help lists them\n", command, unknown.front());
   if (has_commands && unknown.empty())
     return fmt::format("{0}: a command is required; {0} --help lists them\n", command);
-  return fmt::format("{0}: {1}; see {0} --help\n", command, error.what());
+  return fmt::format("{0}: {1}; see {0} --help\n", command, describe_usage_error(*app, error));
 }
 
 }  // namespace corral

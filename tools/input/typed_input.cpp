@@ -87,7 +87,16 @@ CLI::Validator time_in_seconds() {
           "TIME"};
 }
 
+std::string describe_usage_error(const CLI::App& command, const CLI::Error& error) {
+  for (const std::string& word : command.remaining())
+    if (word.starts_with('-') && word != "--") return fmt::format("there is no option {}", corral::quoted(word));
+  return error.what();
+}
+
 void normalize_input(CLI::App& app) {
+  app.failure_message([](const CLI::App* program, const CLI::Error& error) {
+    return fmt::format("{0}: {1}; see {0} --help\n", program->get_name(), describe_usage_error(*program, error));
+  });
   for (CLI::Option* option : app.get_options()) {
     const std::string type = option->get_type_name();
     const bool takes_value = option->get_items_expected_max() > 0;

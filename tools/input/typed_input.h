@@ -14,6 +14,10 @@ CLI::Validator byte_rate();
 /// Transforms the value of an option from a time (parse_duration()) to seconds.
 CLI::Validator time_in_seconds();
 
+/// The error's text, unless an unknown option is the cause: its value then counts as an operand, whose error comes
+/// first.
+std::string describe_usage_error(const CLI::App& command, const CLI::Error& error);
+
 /// Call this after all options and subcommands have been added.
 ///
 /// Numbers are then parsed as unsigned decimals. By default CLI11 reads 010 as octal, and -1 as the largest value.

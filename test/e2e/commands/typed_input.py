@@ -48,6 +48,16 @@ class Input(unittest.TestCase):
         self.volume.mount("-o", "cache=64m,commit=5s")
         self.volume.umount()
 
+    def test_profiles(self):
+        mkfs = (tool("mkfs.corral"), "-q", "-O", "-t", "test:input", "-J", "8")
+        self.refused("--for must be", *mkfs, "--for", "", self.image)
+        self.refused("--profile", *mkfs, "--profile", "vm", self.image)
+        self.refused("--profile", tool("corral"), "quota", "set", "--profile", "vm", self.image, "user", "1")
+        run(*mkfs, "--for", "vm", self.image)
+        self.assertNotIn("no longer", corral("config", "set", self.image, "mount-options", "vm,nodev").stdout)
+        said = corral("config", "set", self.image, "mount-options", "nodev").stdout
+        self.assertRegex(said, "no longer stores .*onloss=wait")
+
     def test_credentials_are_not_stored(self):
         setting = (tool("corral"), "config", "set", self.image, "fence-agent-options")
         for option in ("Password=", "token=", "snmp_priv_passwd=", "secret-key=", "ip=a,password="):

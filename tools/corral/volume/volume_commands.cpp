@@ -3,6 +3,7 @@
 #include <cstdio>
 
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 #include <unistd.h>
 
@@ -10,6 +11,7 @@
 #include "base/log.h"
 #include "base/process/spawned_programs.h"
 #include "base/process/trusted_program.h"
+#include "base/quoted.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/settings.h"
@@ -82,6 +84,26 @@ Result<bool> check_value(const std::string& name, const std::string& value) {
   TRY_VOID(check_programs(settings));
   TRY(const MountArguments arguments, with_volume_options({}, settings.mount_options));
   return arguments.filesystem.quota != QuotaMode::off;
+}
+
+Task<Result<>> read_mount_options(Device& device, std::string& options) {
+  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  CO_TRY(const cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
+  CO_TRY(const cluster::Header header, co_await area.read_header());
+  options = header.settings.mount_options;
+  co_return Result<>{};
+}
+
+/// A new value replaces the whole list, and with it the profile.
+void tell_dropped_options(const std::string& before, const std::string& value) {
+  const std::string after =
+      cluster::with_setting({}, "mount-options", value).value_or(cluster::Settings()).mount_options;
+  const std::vector<std::string_view> kept = MountArguments::split_options(after);
+  std::vector<std::string_view> dropped = MountArguments::split_options(before);
+  std::erase_if(dropped, [&kept](std::string_view option) { return std::ranges::count(kept, option) != 0; });
+  if (!dropped.empty())
+    fmt::print("The volume no longer stores {}. To keep a profile or option, list it in the new value.\n",
+               escaped(fmt::format("{}", fmt::join(dropped, ","))));
 }
 
 Task<Result<>> change_setting(Device& device, std::string name, std::string value) {
@@ -179,6 +201,12 @@ int ConfigCommand::set() const {
   const std::string device = device_behind(device_);
   const auto counts_quotas = check_value(name_, value_);
   if (!counts_quotas) return report(device, std::unexpected(counts_quotas.error()));
+  std::string options_before;
+  // The change reports any error.
+  if (name_ == "mount-options")
+    std::ignore = with_device(device, cluster::Purpose::look, [&](EventLoop&, const OpenedVolume& volume) {
+      return read_mount_options(*volume.device, options_before);
+    });
   bool is_exclusive = false;
   Result<> changed = with_device(device, cluster::Purpose::write, [&](EventLoop&, const OpenedVolume& volume) {
     is_exclusive = true;
@@ -186,6 +214,7 @@ int ConfigCommand::set() const {
   });
   if (!is_exclusive && changed.error().code() == EBUSY && cluster::can_change_online(name_))
     changed = change_setting_online(device, name_, value_, changed.error());
+  if (changed && !options_before.empty()) tell_dropped_options(options_before, value_);
   if (changed && *counts_quotas)
     fmt::print(
         "Files that were written without quotas are not counted. If there are any, unmount the volume everywhere, and "

@@ -67,7 +67,7 @@ struct RawOptions {
   CommandLine command;
   std::string extended;
   std::string uuid;
-  std::string profile;
+  std::optional<std::string> profile;
   bool no_discard = false;
 };
 
@@ -79,7 +79,10 @@ void describe(CLI::App& app, RawOptions& raw) {
       ->type_name("CLUSTER:NAME");
   app.add_option("-j,--journals", format.journals, "Number of journals, one for each mounted node")
       ->capture_default_str();
-  app.add_option("--for", raw.profile, "Store mount options for database, vm or files")->type_name("USE");
+  app.add_option_function<std::string>(
+         "--for", [&raw](const std::string& name) { raw.profile = name; },
+         "Store mount options for database, vm or files")
+      ->type_name("USE");
   app.add_option("-J,--journal-size", format.journal_mebibytes,
                  "Journal size in MiB, 8 to 1024 (default: by volume size)");
   app.add_option("-b,--block-size", format.block_size, "Block size in bytes: 512, 1024, 2048 or 4096")
@@ -119,7 +122,7 @@ Result<> complete(RawOptions& raw, WallTime now) {
   if (raw.command.device.empty()) return fail(EINVAL, "no device given");
   TRY_VOID(check_uuid(raw.uuid, raw.command));
   raw.command.format.cluster = new_cluster(raw.command.device);
-  if (!raw.profile.empty()) TRY_VOID(apply_profile(raw.profile, raw.command.format));
+  if (raw.profile) TRY_VOID(apply_profile(*raw.profile, raw.command.format));
   return check_options(raw.command.format);
 }
 
