@@ -209,10 +209,13 @@ CommandLine parse(int argc, char** argv) {
       ->required();
   app.add_option("directory", line.arguments.directory, "mount point")->required();
   app.add_option("-o", options, "mount options, separated by commas")->allow_extra_args(false);
-  app.add_flag("-f", line.foreground, "stay in the foreground and log to stderr");
+  app.add_flag("-f", line.foreground, "stay in the foreground and log to stderr; from mount(8), a dry run");
   app.add_flag("-v", line.verbose, "log more messages");
   app.add_flag("-n,-s", ignored, "ignored, for mount(8)");
   app.add_option("-t", unused, "ignored, for mount(8)");
+  app.add_option("-N", unused, "refused, for mount(8)")->check([](const std::string&) {
+    return "cannot mount in another namespace; run mount there with nsenter --mount --pid";
+  });
   app.footer(
       "Common mount options (man mount.corral has all):\n"
       "  node=NAME, addr=ADDRESS, port=NUMBER   how the other nodes know this one\n"
@@ -295,6 +298,14 @@ Result<> check_places(CommandLine& line) {
   if (stat(arguments.directory.c_str(), &status) != 0)
     return fail(errno, "{}: {}", arguments.directory, strerror(errno));
   if (!S_ISDIR(status.st_mode)) return fail(ENOTDIR, "{}: not a directory", arguments.directory);
+  return {};
+}
+
+/// For `mount --fake`. It opens nothing, so it cannot tell whether the volume would mount.
+Result<> check_without_mounting(const MountArguments& arguments) {
+  if (arguments.remount) return {};
+  TRY_VOID(absolute_device_name(arguments.device));
+  TRY_VOID(absolute(arguments.directory));
   return {};
 }
 
@@ -408,13 +419,6 @@ void prepare_return(CommandLine& line, Inheritance& inheritance, FileDescriptor 
     line.clustered = fail(ESTALE, "{} now holds a cluster volume; mount it to use that", line.arguments.device);
 }
 
-/// A block device that is mounted already is otherwise an error. But this command has begun on the dead mount.
-bool has_returned_meanwhile(const CommandLine& line) {
-  const std::optional<MountEntry> top =
-      line.return_lock.has_waited() ? top_mount_on(line.arguments.directory) : std::nullopt;
-  return top && is_mount_of_volume(*top, line.arguments.device) && !is_dead(*top);
-}
-
 /// The paths were resolved when the volume was first mounted.
 int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
   prctl(PR_SET_NAME, kProgram);
@@ -462,6 +466,8 @@ int main(int argc, char** argv) {
   line.arguments.finish();
   if (*inheritance) return take_over(std::move(line), *std::move(inheritance));
   if (const Result<> added = add_dropped_options(line); !added) return exit_code_of(added);
+  // exec_helper() in libmount/src/context_mount.c passes --fake on as -f.
+  if (line.foreground && is_called_by_mount()) return exit_code_of(check_without_mounting(line.arguments));
   if (const Result<> checked = check_places(line); !checked) return exit_code_of(checked);
   if (line.arguments.remount && geteuid() != 0) {
     complain("only root can change the options of a mount");
@@ -473,12 +479,12 @@ int main(int argc, char** argv) {
   if (!line.arguments.without_effect.empty() && line.verbose)
     complain(fmt::format("options without effect: {}", fmt::join(line.arguments.without_effect, ", ")));
   const MountArguments& wanted = line.arguments;
-  if (KernelMount::is_mounted_on(wanted.device, wanted.directory) || has_returned_meanwhile(line)) {
+  if (const auto first = KernelMount::find_mount_elsewhere(wanted.device, wanted.directory))
+    return exit_code_of(mount_on_second_directory(wanted, *first));
+  if (KernelMount::is_mounted_on(wanted.device, wanted.directory)) {
     complain(fmt::format("{} is mounted on {} already", wanted.device, wanted.directory));
     return exit_code_of(check_same_mount(wanted));
   }
-  if (const auto first = KernelMount::find_mount_elsewhere(wanted.device, wanted.directory))
-    return exit_code_of(mount_on_second_directory(wanted, *first));
   look_at_volume(line);
   if (const Result<> ordered = check_shutdown_order(line); !ordered) return exit_code_of(ordered);
   if (line.foreground) return run(std::move(line), std::nullopt);

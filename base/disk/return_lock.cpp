@@ -37,8 +37,7 @@ bool lock_byte_of(const std::string& device, const FileDescriptor& file, int com
 ReturnLock ReturnLock::hold_off(const std::string& device) {
   ReturnLock lock;
   if (!is_returning_mount) lock.file_ = open_return_lock();
-  if (lock.file_ && !lock_byte_of(device, lock.file_, F_OFD_SETLK, F_RDLCK))
-    lock.has_waited_ = lock_byte_of(device, lock.file_, F_OFD_SETLKW, F_RDLCK);
+  if (lock.file_) lock_byte_of(device, lock.file_, F_OFD_SETLKW, F_RDLCK);
   return lock;
 }
 

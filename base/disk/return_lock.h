@@ -28,14 +28,11 @@ class ReturnLock {
   /// Continues an attempt after exec(2).
   static ReturnLock adopt(FileDescriptor file);
 
-  /// Whether hold_off() has met an attempt.
-  bool has_waited() const { return has_waited_; }
   int descriptor() const { return file_.get(); }
   void release();
 
  private:
   FileDescriptor file_;
-  bool has_waited_ = false;
 };
 
 }  // namespace corral

@@ -9,7 +9,6 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <linux/major.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <sys/syscall.h>
@@ -117,9 +116,7 @@ Result<> KernelMount::mount_again(const MountEntry& mount, const std::string& di
 
 bool KernelMount::is_mounted_on(const std::string& source, const std::string& directory) {
   const std::optional<MountEntry> top = top_mount_on(directory);
-  if (!top || !top->is_corral() || behind_loop_device(top->source) != source) return false;
-  const bool is_image_on_stand_in = top->device_major == LOOP_MAJOR && !is_block_device(source);
-  return (top->source != source || is_image_on_stand_in) && !is_dead(*top);
+  return top && is_mount_of_volume(*top, source) && !is_dead(*top);
 }
 
 Result<FileDescriptor> KernelMount::open_channel(const Request& request) {

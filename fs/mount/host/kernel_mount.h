@@ -59,8 +59,7 @@ class KernelMount {
   /// Mounts that on `directory` as well, as the kernel's own filesystems do; of `flags` it has its own.
   static Result<> mount_again(const MountEntry& mount, const std::string& directory, unsigned long flags);
 
-  /// Whether it is mounted on `directory` already, by way of a loop device that was attached for that. mount(8) -a does
-  /// not always see that, and mounts it once more.
+  /// Whether its live mount is on `directory` already.
   static bool is_mounted_on(const std::string& source, const std::string& directory);
 
   /// An opened /dev/fuse. An ordinary user's is that of a mount that is there by then.

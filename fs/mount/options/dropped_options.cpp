@@ -62,12 +62,19 @@ std::string find_dropped_options(const std::vector<std::string>& command_line, c
   std::erase_if(options, [](std::string_view option) { return std::ranges::count(kDropped, option) == 0; });
   return fmt::format("{}", fmt::join(options, ","));
 }
+
+bool is_mount_command(const std::vector<std::string>& words) {
+  return !words.empty() && std::filesystem::path(words.front()).filename() == "mount";
+}
 }  // namespace
+
+bool is_called_by_mount() {
+  return is_mount_command(words_of_process(getppid(), "cmdline"));
+}
 
 std::string options_dropped_by_parent(const std::string& directory) {
   const std::vector<std::string> words = words_of_process(getppid(), "cmdline");
-  if (words.empty() || std::filesystem::path(words.front()).filename() != "mount") return {};
-  return find_dropped_options(words, directory);
+  return is_mount_command(words) ? find_dropped_options(words, directory) : "";
 }
 
 }  // namespace corral

@@ -7,6 +7,9 @@
 
 namespace corral {
 
+/// Whether this process is the helper of mount(8).
+bool is_called_by_mount();
+
 /// Those on the command line of this process's parent, after those of the fstab entry for `directory` if that command
 /// uses it. Empty unless the parent is mount(8).
 std::string options_dropped_by_parent(const std::string& directory);

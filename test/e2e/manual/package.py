@@ -115,7 +115,11 @@ class PackageTest(unittest.TestCase):
         os.mkdir(os.path.join(root.path, "mydata"))
         with open(os.path.join(root.path, "etc/fstab"), "w") as fstab:
             fstab.write(f"/volume.img /mydata corral _netdev,node=a,addr=127.0.0.1,port={free_port()} 0 0\n")
+        root.run("mount", "-fav")
+        self.assertNotEqual(root.run("findmnt", "/mydata", check=False).returncode, 0)
+        self.assertIn("frobnicate", root.run("mount", "-f", "-o", "frobnicate", "/mydata", check=False).stderr)
         root.run("mount", "-a")
+        self.assertIn("before you remove the package:\n/mydata\n", root.run("dpkg", "-r", "corral", check=False).stderr)
         with open(os.path.join(root.path, "mydata/file"), "w") as file:
             file.write("kept")
         root.run("umount", "/mydata")
@@ -133,6 +137,22 @@ class PackageTest(unittest.TestCase):
         root.run("dpkg", "-P", "corral")
         self.assertEqual({name for name in root.files() if os.path.exists(os.path.join(root.path, name))},
                          {"volume.img", "etc/fstab"})
+
+    def test_shutdown_needs_no_line_in_utab(self):
+        """A remount by util-linux 2.40 or later drops the helper from that line."""
+        root = self.root
+        run("truncate", "-s", "256M", os.path.join(root.path, "volume.img"))
+        root.run("mkfs.corral", "-q", "-t", "test:package", "-j", "2", "-J", "8", "/volume.img")
+        root.run("mkdir", "/mydata")
+        root.run("mount", "-t", "corral", "-o", f"_netdev,addr=127.0.0.1,port={free_port()}", "/volume.img", "/mydata")
+        root.run("rm", "/run/mount/utab")
+        root.run("sh", "-c", "echo 'echo stopping' >/usr/sbin/systemctl; chmod +x /usr/sbin/systemctl")
+        # Only the helper waits for this process.
+        user = ["chroot", root.path, "sh", "-c", "cd /mydata; echo; exec sleep 3"]
+        with subprocess.Popen(user, stdout=subprocess.PIPE) as busy:
+            assert busy.stdout and busy.stdout.readline()
+            root.run("umount", "/mydata", "-c")
+        self.assertNotEqual(root.run("findmnt", "/mydata", check=False).returncode, 0)
 
     def test_completion_knows_what_help_says(self):
         def complete(*words):
@@ -190,7 +210,7 @@ class RpmTest(unittest.TestCase):
         for library in ("libfmt", "libspdlog"):
             self.assertNotIn(library, needed)
         scripts = ask("--scripts").splitlines()
-        self.assertEqual([line.split()[0] for line in scripts if "scriptlet" in line], ["postinstall"])
+        self.assertEqual([line.split()[0] for line in scripts if "scriptlet" in line], ["postinstall", "preuninstall"])
         self.assertIn("corral upgrade --all", "".join(scripts))
         self.assertIn("The volume is a GFS2 volume", ask("--info"))
 

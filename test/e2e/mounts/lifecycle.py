@@ -261,8 +261,8 @@ class BlockDevice(MountedTest):
         with self.assertRaises(OSError) as raised:
             os.mkdir(os.path.join(beside, "folder"))
         self.assertEqual(raised.exception.errno, errno.EROFS)
-        again = run(*self.volume.mount_command(device=self.device), check=False)
-        self.assertIn("in use: mounted on", again.stderr)
+        self.assertIn("already", run(*self.volume.mount_command(device=self.device)).stderr)
+        self.assertIn("quota", run(*self.volume.mount_command("-o", "quota=on", device=self.device), check=False).stderr)
         self.volume.umount()
         self.assertEqual(os.listdir(beside), ["file"])
         run("umount", beside)
