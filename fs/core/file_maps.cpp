@@ -151,7 +151,7 @@ Task<Result<bool>> FileMaps::is_mapped_elsewhere(const LockedInode& inode) {
   const bool elsewhere = !alone.has_value();
   alone.reset();
   // Release the lock now, so that the next node to map the file need not wait for a callback.
-  if (!elsewhere && fs_.glocks().clustered()) co_await fs_.glocks().give_back(GlockType::flock);
+  if (!elsewhere && fs_.glocks().clustered()) co_await fs_.glocks().release_all(GlockType::flock);
   co_return elsewhere;
 }
 

@@ -54,12 +54,12 @@ Task<Result<>> FilesystemCallbacks::write_statfs(Glock&) {
   co_return co_await fs_.allocator().totals().giving_up();
 }
 
-Task<void> FilesystemCallbacks::forget_inode(GlockName name) {
+Task<void> FilesystemCallbacks::invalidate_inode(GlockName name) {
   return fs_.allocator().forget_system_file(BlockNo(name.number));
 }
 
-Task<void> FilesystemCallbacks::forget_group(GlockName name) {
-  fs_.glocks().give_back_unneeded();
+Task<void> FilesystemCallbacks::invalidate_group(GlockName name) {
+  fs_.glocks().release_unneeded();
   fs_.allocator().forget_group(BlockNo(name.number));
   co_return;
 }

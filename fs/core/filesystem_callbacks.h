@@ -16,8 +16,8 @@ class FilesystemCallbacks final : public GlockKeeper {
   Task<Result<>> write_inode(Glock& glock) override;
   Task<Result<>> write_everything(Glock& glock) override;
   Task<Result<>> write_statfs(Glock& glock) override;
-  Task<void> forget_inode(GlockName name) override;
-  Task<void> forget_group(GlockName name) override;
+  Task<void> invalidate_inode(GlockName name) override;
+  Task<void> invalidate_group(GlockName name) override;
   void iopen_wanted(GlockName name) override;
   void thaw_wanted(GlockName name) override;
   void glock_failed(const Error& error) override;

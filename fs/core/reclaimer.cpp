@@ -291,7 +291,7 @@ Task<void> Reclaimer::reclaim_everything() {
   co_await finished();
   if (!volume_.glocks.clustered() || volume_.withdrawn) co_return;
   fs_.inodes().unpin_all();
-  co_await volume_.glocks.give_back(GlockType::iopen);
+  co_await volume_.glocks.release_all(GlockType::iopen);
   co_await finished();
   co_await look_again();
   closed_ = true;

@@ -13,6 +13,27 @@ GlockMode mode_beside(GlockMode has, GlockMode wanted) {
   if (compatible(has, wanted)) return has;
   return wanted == GlockMode::shared && has == GlockMode::exclusive ? GlockMode::shared : GlockMode::unlocked;
 }
+
+/// The table of transitions. Only Glock::advance() and a try-lock leave `stable`, so at most one change is in flight.
+constexpr bool is_transition(GlockState from, GlockState to) {
+  using enum GlockState;
+  switch (from) {
+    case stable:
+      return to == pending || to == trying;
+    case pending:
+      return to == stable || to == invalidating || to == demoting || to == promoting;
+    case invalidating:
+      return to == pending || to == serving;
+    case serving:
+      return to == pending || to == invalidating;
+    case demoting:
+    case promoting:
+      return to == pending;
+    case trying:
+      break;
+  }
+  return to == stable;
+}
 }  // namespace
 
 void intrusive_ptr_add_ref(Glock* glock) {
@@ -24,7 +45,7 @@ void intrusive_ptr_add_ref(Glock* glock) {
 
 void intrusive_ptr_release(Glock* glock) {
   --glock->references_;
-  glock->forget_if_unused();
+  glock->free_if_unused();
 }
 
 GlockHolder::GlockHolder(GlockHolder&& other) noexcept
@@ -65,8 +86,36 @@ Time Glock::now() const {
   return table_.executor_.recent();
 }
 
-bool Glock::admit_now(GlockMode mode) {
-  if ((!queue_.empty() && !serving_) || !admits(mode) || !use_.is_compatible_with(mode)) return false;
+void Glock::check_state() const {
+  CHECK_INVARIANT(use_.is_covered_by(node_mode_));
+  switch (state_) {
+    case GlockState::stable:
+    case GlockState::pending:
+      break;
+    case GlockState::invalidating:
+    case GlockState::serving:
+      CHECK_INVARIANT(!covers(target_, node_mode_) && operations_of(name_).known_to_kernel);
+      break;
+    case GlockState::demoting:
+      CHECK_INVARIANT(!covers(target_, node_mode_) && !use_.is_held_beyond(target_));
+      break;
+    case GlockState::promoting:
+    case GlockState::trying:
+      CHECK_INVARIANT(!covers(node_mode_, target_) && !use_.is_held());
+  }
+}
+
+void Glock::set_state(GlockState next, GlockMode target) {
+  CHECK_INVARIANT(is_transition(state_, next));
+  check_state();
+  state_ = next;
+  target_ = target;
+  check_state();
+}
+
+bool Glock::try_grant(GlockMode mode) {
+  if ((!queue_.empty() && state_ != GlockState::serving) || !may_grant(mode) || !use_.is_compatible_with(mode))
+    return false;
   use_.enter(mode);
   return true;
 }
@@ -87,47 +136,47 @@ void Glock::grant_in_order() {
   for (Waiter* next = queue_.first(); next != nullptr;) {
     auto& request = static_cast<Request&>(*next);
     next = WaitList::after(request);
-    if (admits(request.mode) && use_.is_compatible_with(request.mode))
+    if (may_grant(request.mode) && use_.is_compatible_with(request.mode))
       grant(request);
-    else if (!serving_)
+    else if (state_ != GlockState::serving)
       return;
   }
 }
 
-void Glock::serve_queue() {
+void Glock::run_queue() {
   grant_in_order();
-  while (table_.waits_no_more_ && stuck()) {
+  while (table_.waits_no_more_ && needs_promote()) {
     table_.executor_.make_ready(*queue_.first());
     grant_in_order();
   }
 }
 
-bool Glock::out_of_reach(GlockMode mode) const {
+bool Glock::must_not_wait_for(GlockMode mode) const {
   return table_.waits_no_more_ && !covers(node_mode_, mode);
 }
 
 void Glock::serve_while_invalidating(bool serve) {
-  if (!invalidating_) return;
-  serving_ = serve;
-  if (serve) grant_in_order();
+  if (serve && state_ == GlockState::invalidating) set_state(GlockState::serving);
+  if (!serve && state_ == GlockState::serving) set_state(GlockState::invalidating);
+  if (state_ == GlockState::serving) grant_in_order();
 }
 
-void Glock::refuse_all() {
+void Glock::fail_waiters() {
   while (Waiter* request = queue_.first())
     table_.executor_.make_ready(*request);
   change_ended_.notify_all();
 }
 
 bool Glock::Request::await_ready() {
-  glock.exclusive_wanted_ |= glock.use_.node_mode_for(mode) == GlockMode::exclusive;
-  granted = glock.admit_now(mode);
+  glock.use_.note_request(mode);
+  granted = glock.try_grant(mode);
   ++(granted ? glock.table_.counters_.hits : glock.table_.counters_.waits);
   return granted;
 }
 
 void Glock::Request::await_suspend(std::coroutine_handle<> waiting) {
   handle = waiting;
-  if (!glock.admits(mode)) waits_for_others_since = glock.now();
+  if (!glock.may_grant(mode)) waits_for_others_since = glock.now();
   glock.queue_.push_back(*this);
   const auto describe = [](const void* awaited) {
     const auto& wanted = *static_cast<const Glock*>(awaited);
@@ -146,8 +195,8 @@ bool Glock::Request::await_resume() {
       glock.table_.observer->waited(glock.name_, glock.now() - *waits_for_others_since, thread);
   }
   if (!was_granted && !glock.table_.refusing_) {
-    // Called off. Those behind may have waited for this one only.
-    glock.request_gone();
+    // Cancelled. The requests behind may have waited for this one only.
+    glock.cancel_unwanted_promote();
     glock.advance();
   }
   return was_granted;
@@ -158,14 +207,14 @@ Glock::Request::~Request() {
     glock.leave(mode);  // destroyed between the grant and its use
   } else if (linked()) {
     unlink();
-    glock.request_gone();
+    glock.cancel_unwanted_promote();
   }
 }
 
-/// A request has left the queue without a grant: what the lock space was asked for in its name may be wanted no more.
-void Glock::request_gone() {
-  if (!asked_for_ || table_.refusing_ || table_.changes_ == nullptr) return;
-  const bool still_wanted = contended() && first_waiting().mode == *asked_for_;
+/// A request has left the queue without a grant: the promote in flight may have been for that request only.
+void Glock::cancel_unwanted_promote() {
+  if (state_ != GlockState::promoting || table_.refusing_ || table_.changes_ == nullptr) return;
+  const bool still_wanted = contended() && first_waiter().mode == target_;
   if (!still_wanted) table_.lock_space_.cancel(name_);
 }
 
@@ -184,13 +233,13 @@ Task<Result<GlockHolder>> Glock::acquire(GlockMode mode) {
 }
 
 std::optional<GlockHolder> Glock::try_acquire(GlockMode mode) {
-  if (table_.refusing_ || !table_.lock_space_.was_certain() || !admit_now(mode)) return std::nullopt;
+  if (table_.refusing_ || !table_.lock_space_.was_certain() || !try_grant(mode)) return std::nullopt;
   return GlockHolder(GlockRef(this), mode);
 }
 
 std::optional<GlockHolder> Glock::try_join(GlockMode mode) {
   if (!held_by_anyone()) return try_acquire(mode);
-  if (table_.refusing_ || !table_.lock_space_.was_certain() || changing_) return std::nullopt;
+  if (table_.refusing_ || !table_.lock_space_.was_certain() || is_converting()) return std::nullopt;
   if (!covers(node_mode_, mode) || !use_.is_compatible_with(mode)) return std::nullopt;
   use_.enter(mode);
   return GlockHolder(GlockRef(this), mode);
@@ -204,25 +253,24 @@ void Glock::set_value(const LockValue& value) {
 Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow how) {
   const WaitScope waiting(WaitKind::locks);
   GlockRef self(this);
-  // A mode that is not enough is given up first, so that after a failed attempt nothing of this node is in the way of
-  // the node that was told about it and tries next.
+  // An insufficient mode is demoted first. After a failed try-lock this node then does not block the node that got the
+  // callback and tries next.
   while (!table_.refusing_ && queue_.empty() && !held_by_anyone()) {
-    if (out_of_reach(mode)) co_return std::nullopt;
+    if (must_not_wait_for(mode)) co_return std::nullopt;
     const bool raised_for_sure = mode == GlockMode::exclusive && table_.lock_space_.unshared(name_);
     const bool can_ask = node_mode_ == GlockMode::unlocked || covers(node_mode_, mode) || raised_for_sure;
-    if (!can_ask && !changing_ && !running_) other_wants(GlockMode::exclusive);
-    if (!changing_ && !running_) break;
+    if (!can_ask && state_ == GlockState::stable) request_demote(GlockMode::exclusive);
+    if (state_ == GlockState::stable) break;
     if (CancellationToken::is_cancelled()) co_return fail(EINTR);
     co_await change_ended_.wait_interruptibly();
   }
   if (table_.refusing_) co_return fail(EIO);
-  if (admit_now(mode)) co_return GlockHolder(std::move(self), mode);
+  if (try_grant(mode)) co_return GlockHolder(std::move(self), mode);
   const bool others_first =
-      !queue_.empty() || changing_ || demote_to_ || !use_.is_compatible_with(mode) || out_of_reach(mode);
+      !queue_.empty() || is_converting() || demote_ || !use_.is_compatible_with(mode) || must_not_wait_for(mode);
   const bool by_way_of_unlocked = node_mode_ != GlockMode::unlocked && mode != GlockMode::exclusive;
   if (others_first || by_way_of_unlocked) co_return std::nullopt;
-  // Aside, because the answer may take as long as the recovery of a dead node, and the process that asks may be killed
-  // meanwhile.
+  // In its own coroutine: the reply may wait for the recovery of a dead node, and the caller may be killed meanwhile.
   const auto attempted = std::make_shared<ModeChange::Attempt>();
   table_.changes_->spawn(ModeChange::attempt(self, attempted, mode, how));
   while (!attempted->outcome) {
@@ -236,7 +284,7 @@ Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow 
   co_return std::move(attempted->holder);
 }
 
-void Glock::forget_if_unused() {
+void Glock::free_if_unused() {
   if (!is_idle()) return;
   if (node_mode_ == table_.standing_mode_)
     table_.glocks_.erase(name_);
@@ -244,34 +292,36 @@ void Glock::forget_if_unused() {
     table_.note_idle(*this);
 }
 
-void Glock::other_wants(GlockMode wanted) {
-  // While a change is under way the call may be about what it brings.
-  if (!changing_ && compatible(node_mode_, wanted)) return;
-  const GlockMode to = changing_ ? mode_beside(GlockMode::exclusive, wanted) : mode_beside(node_mode_, wanted);
-  if (!demote_to_ || covers(*demote_to_, to)) demote_to_ = to;
+void Glock::request_demote(GlockMode wanted) {
+  // During a conversion the callback may be about the mode that is being granted.
+  const GlockMode has = is_converting() ? GlockMode::exclusive : node_mode_;
+  if (!is_converting() && compatible(has, wanted)) return;
+  const GlockMode to = mode_beside(has, wanted);
+  if (!demote_) demote_ = DemoteRequest{.to = to};
+  if (covers(demote_->to, to)) demote_->to = to;
   advance();
 }
 
-bool Glock::must_change() const {
-  if (changing_ || table_.refusing_) return false;
-  if (demote_to_) return !table_.settled_ && use_.next_demotion(node_mode_, *demote_to_).has_value();
-  return stuck() && use_.is_compatible_with(first_waiting().mode);
+bool Glock::is_change_due() const {
+  if (is_converting() || table_.refusing_) return false;
+  if (demote_) return !table_.settled_ && use_.next_demotion(node_mode_, demote_->to).has_value();
+  return needs_promote() && use_.is_compatible_with(first_waiter().mode);
 }
 
-bool Glock::stuck() const {
-  return contended() && !covers(node_mode_, first_waiting().mode);
+bool Glock::needs_promote() const {
+  return contended() && !covers(node_mode_, first_waiter().mode);
 }
 
 void Glock::advance() {
-  serve_queue();
-  if (running_ && !changing_ && stuck()) change_ended_.notify_all();
-  if (running_ || table_.changes_ == nullptr || !must_change()) return;
-  running_ = true;
+  run_queue();
+  if (state_ != GlockState::stable && !is_converting() && needs_promote()) change_ended_.notify_all();
+  if (state_ != GlockState::stable || table_.changes_ == nullptr || !is_change_due()) return;
+  set_state(GlockState::pending);
   table_.changes_->spawn(ModeChange::run(GlockRef(this)));
 }
 
-Time Glock::kept_until() const {
-  return std::max(demote_retry_at_, use_.kept_until(now(), table_.hand_over_, contended()));
+Time Glock::hold_time_end() const {
+  return std::max(demote_retry_at_, use_.hold_time_end(now(), table_.hand_over_, contended()));
 }
 
 }  // namespace corral

@@ -2,22 +2,21 @@
 ///
 /// A holder has the glock shared (read, cache) or exclusive (change); deferred is shared for O_DIRECT I/O that bypasses
 /// caches. Requests are granted in order of arrival; compatible ones together. What was read under a glock (its
-/// BlockOwner) stays cached after the last holder has gone.
+/// BlockOwner) stays cached after the last holder has released it.
 ///
-/// Above the holders stands the node's own mode, which the LockSpace granted. It is kept after the last holder has
-/// gone, until other nodes want it (LockClient::blocked). Then the glock comes down: no sooner than a hold time after
-/// it was granted if it is in use, no later than its holders have gone; requests that come after the hold time wait
-/// until it was given up and granted anew. So neither the node's own requests nor other nodes starve. Coming down from
-/// exclusive, all that was changed under the glock is written to its place and no log entry of it is left alive, for
-/// another node will change it (GlockOperations::write); coming down from shared, all that is cached under it is
-/// forgotten (GlockOperations::forget, BlockCache::release).
+/// The node's own mode, which the LockSpace has granted, covers all holders. The node keeps it until other nodes want
+/// it (LockClient::blocked). The glock is then demoted: after a minimum hold time if it is in use, and once its holders
+/// have released it. Requests that arrive after the hold time wait for the next promote. So neither this node's
+/// requests nor other nodes starve. A demote from exclusive writes all changes in place and leaves no live log entry of
+/// them, because another node will change those blocks (GlockOperations::write). A demote to unlocked invalidates all
+/// that is cached under the glock (GlockOperations::invalidate, BlockCache::release).
 ///
 /// glock_use.h counts the holders, mode_change.h changes the node's mode, glock_operations.h has what differs by kind.
 ///
 /// Order, to be free of deadlock: directories before what they contain (two directories: an ancestor first, else by
 /// block number), inodes of one kind by block number, then resource groups by block number, then quota. A transaction
-/// is begun only when all glocks it needs are held: a glock that comes down needs a commit, and a commit waits for open
-/// transactions. docs/internals/LOCKING.md has the table.
+/// is begun only when all glocks it needs are held: a demote needs a commit, and a commit waits for open transactions.
+/// docs/internals/LOCKING.md has the table.
 #pragma once
 
 #include <cstdint>
@@ -80,6 +79,19 @@ struct PeerHandles {
   bool have_size = false;           ///< in PR: every open handle's i_size is the file's size
 };
 
+/// How far a change of the node's mode has got. glock.cpp has the table of transitions and each state's invariants,
+/// and docs/internals/LOCKING.md has a diagram.
+enum class GlockState : std::uint8_t {
+  stable,        ///< no change is in flight
+  pending,       ///< ModeChange::run() chooses its next step, or waits for the hold time or a full thin pool
+  invalidating,  ///< GlockTable::on_invalidate runs, before a demote
+  serving,       ///< the same, but requests are granted out of turn and after the hold time
+  // No request is granted in the following states.
+  demoting,   ///< writing back, invalidating blocks, converting the lock
+  promoting,  ///< waiting for the lockspace on behalf of the first waiter
+  trying,     ///< waiting for the lockspace on behalf of Glock::attempt()
+};
+
 class Glock : public boost::intrusive::list_base_hook<> {
  public:
   const GlockName& name() const { return name_; }
@@ -97,13 +109,13 @@ class Glock : public boost::intrusive::list_base_hook<> {
   /// Joins the present holders out of turn: for work that one of them may wait for. Without holders it is like
   /// try_acquire().
   std::optional<GlockHolder> try_join(GlockMode mode);
-  /// Empty if a holder here, or another node, is in the way. Waits for the lock space's answers, and until a mode
-  /// without holders here was given up, but for no holder. EIO and EINTR like acquire().
+  /// A try-lock: empty if a holder here, or another node, conflicts. Waits for the lockspace's replies, and for the
+  /// demote of a glock without holders, but for no holder. EIO and EINTR like acquire().
   Task<Result<std::optional<GlockHolder>>> attempt(GlockMode mode, LockHow how = LockHow::attempt);
 
   bool held_by_anyone() const { return use_.is_held(); }
   bool contended() const { return !queue_.empty(); }
-  /// When the node last got more of it.
+  /// The time of the last promote.
   Time granted_at() const { return use_.granted_at(); }
   /// The mode of this node as a whole.
   GlockMode node_mode() const { return node_mode_; }
@@ -111,12 +123,11 @@ class Glock : public boost::intrusive::list_base_hook<> {
   /// the glock, and written by an exclusive holder.
   const LockValue& value() const { return value_; }
   void set_value(const LockValue& value);
-  /// While the upper layer forgets (GlockTable::on_invalidate): lets in, until it has, whatever the node's mode covers,
-  /// out of turn too, or until it is called with false. For the case that the upper layer cannot forget before it has
-  /// got answers that wait here.
+  /// Switches between GlockState::invalidating and GlockState::serving, and does nothing in other states. For an
+  /// invalidation that depends on the reply to a request that waits here.
   void serve_while_invalidating(bool serve = true);
-  /// What it protects was freed: once the glock has no references any more, it is given back by
-  /// GlockTable::give_back_unneeded().
+  /// What it protects was freed: once the glock has no references any more, it is released by
+  /// GlockTable::release_unneeded().
   void set_unneeded() { unneeded_ = true; }
   /// For speed only: the hold time continues between these calls, as if a writer held the glock.
   void begin_finishing() { use_.begin_finishing(); }
@@ -125,10 +136,10 @@ class Glock : public boost::intrusive::list_base_hook<> {
   void note_streaming() { use_.note_streaming(now()); }
   /// A copy of a file's data is valid for a later shared holder that finds the same version.
   std::uint64_t data_version() const { return use_.data_version(); }
-  /// Other nodes wait for it: it may be on its way down.
-  bool wanted_elsewhere() const { return demote_to_.has_value(); }
-  /// True if other nodes have waited for longer than the hold time: a holder should let go and queue again.
-  bool overdue() const { return demote_to_.has_value() && now() >= kept_until(); }
+  /// Other nodes wait for it: a demote may be in flight.
+  bool wanted_elsewhere() const { return demote_.has_value(); }
+  /// True if other nodes have waited for longer than the hold time: a holder should release it and queue again.
+  bool overdue() const { return demote_.has_value() && now() >= hold_time_end(); }
   PeerHandles& peer_handles() { return peer_handles_; }
   /// For operators: the application's thread that has acquired it last, or 0.
   std::uint32_t last_thread() const { return last_thread_; }
@@ -176,37 +187,44 @@ class Glock : public boost::intrusive::list_base_hook<> {
     std::string describe() const override { return glock_.describe(); }
 
    private:
-    void emptied() override { glock_.forget_if_unused(); }
+    void emptied() override { glock_.free_if_unused(); }
     Glock& glock_;
   };
 
   Glock(GlockTable& table, GlockName name, GlockMode node_mode);
   bool is_idle() const { return references_ == 0 && blocks_.empty(); }
-  void forget_if_unused();
-  /// False while the node's mode does not allow it, or must be given up first.
-  bool admits(GlockMode mode) const { return !changing_ && covers(node_mode_, mode) && (serving_ || !overdue()); }
-  bool admit_now(GlockMode mode);
+  void free_if_unused();
+  /// Asserts that the transition is in the table, and that the invariants of both states hold.
+  void set_state(GlockState next, GlockMode target);
+  void set_state(GlockState next) { set_state(next, target_); }
+  void check_state() const;
+  bool is_converting() const { return state_ >= GlockState::demoting; }
+  /// False while the node's mode does not cover the request, or a demote comes first.
+  bool may_grant(GlockMode mode) const {
+    return !is_converting() && covers(node_mode_, mode) && (state_ == GlockState::serving || !overdue());
+  }
+  bool try_grant(GlockMode mode);
   void grant(Request& request);
   void leave(GlockMode mode);
   void grant_in_order();
-  /// Grants what can be; where nothing is waited for any more, what needs other nodes is refused.
-  void serve_queue();
-  void refuse_all();
-  void request_gone();
-  const Request& first_waiting() const { return static_cast<const Request&>(*queue_.first()); }
+  /// Grants what it can. After GlockTable::wait_no_more() it fails the requests that need a promote.
+  void run_queue();
+  void fail_waiters();
+  void cancel_unwanted_promote();
+  const Request& first_waiter() const { return static_cast<const Request&>(*queue_.first()); }
   Time now() const;
 
   // The node's mode
-  void other_wants(GlockMode wanted);
-  void forget_peer_handles() { peer_handles_ = {.audience = {}, .version = peer_handles_.version + 1}; }
+  void request_demote(GlockMode wanted);
+  void invalidate_peer_handles() { peer_handles_ = {.audience = {}, .version = peer_handles_.version + 1}; }
   /// How long other nodes wait for it, as it is used now.
-  Time kept_until() const;
-  bool must_change() const;
+  Time hold_time_end() const;
+  bool is_change_due() const;
   /// True if the first request in the queue needs more than the node's mode: then no request can be granted.
-  bool stuck() const;
-  /// True if the mode is not to be had: it would have to be waited for.
-  bool out_of_reach(GlockMode mode) const;
-  /// Grants what can be, and has the node's mode changed where that is due.
+  bool needs_promote() const;
+  /// True if the mode needs a promote, and GlockTable::wait_no_more() was called.
+  bool must_not_wait_for(GlockMode mode) const;
+  /// Runs the queue, and starts a promote or a demote if one is due.
   void advance();
 
   GlockTable& table_;
@@ -219,34 +237,33 @@ class Glock : public boost::intrusive::list_base_hook<> {
   PeerHandles peer_handles_;
   bool unneeded_ = false;
   bool is_worked_on_ = false;
-  bool is_called_back_ = false;  ///< another node, and not this one's cache, has set demote_to_
   Idleness idleness_ = Idleness::used;
 
   GlockMode node_mode_;
-  bool changing_ = false;               ///< node_mode_ is on its way to another: no request is granted
-  bool running_ = false;                ///< ModeChange::run() is at work
-  std::optional<GlockMode> asked_for_;  ///< of the lock space, which may take its time
-  bool invalidating_ = false;           ///< the upper layer is forgetting
-  bool serving_ = false;                ///< serve_while_invalidating() was called
-  bool exclusive_wanted_ = false;       ///< since the node gave the glock up last
-  bool exclusive_expected_ = false;     ///< was wanted before that
-  std::optional<GlockMode> demote_to_;  ///< what others leave to this node
-  Time demote_retry_at_{};              ///< after a full thin pool has refused the write-back
+  GlockState state_ = GlockState::stable;
+  /// The mode of the demote, or of the request that is promoted for. Unused while stable or pending.
+  GlockMode target_ = GlockMode::unlocked;
+  struct DemoteRequest {
+    GlockMode to;
+    bool is_remote = false;  ///< another node has asked, and not only this node's LRU
+  };
+  std::optional<DemoteRequest> demote_;  ///< may arrive in any state
+  Time demote_retry_at_{};               ///< after a full thin pool has refused the write-back
   LockValue value_{};
   Signal change_ended_;  ///< or need not wait for the hold time any more
 };
 
 /// Since the mount began.
 struct GlockCounters {
-  std::uint64_t hits = 0;       ///< had at once
+  std::uint64_t hits = 0;       ///< granted at once
   std::uint64_t waits = 0;      ///< waited for, here or for other nodes
   std::uint64_t promotes = 0;   ///< asked of the lock space
-  std::uint64_t demotes = 0;    ///< brought down
+  std::uint64_t demotes = 0;    ///< for other nodes, or to free memory
   std::uint64_t callbacks = 0;  ///< wanted by other nodes
 };
 
 /// All glocks of a mount. A glock lives while it has references, blocks are cached under it, or the node has a lock
-/// that it must give back.
+/// that it must release.
 class GlockTable final : public LockClient {
  public:
   /// Without a lock space the node is alone. Both outlive the table.
@@ -259,7 +276,7 @@ class GlockTable final : public LockClient {
   /// Visits about so many glocks from `position` on, and advances that. Returns false at the end. If the table grows
   /// between two calls, some glocks are missed or visited twice. The visitor must not add or remove one.
   bool visit(std::size_t& position, std::size_t count, const std::function<void(Glock&)>& visitor);
-  /// Begins to give the glock up, unless it is held or waited for.
+  /// Starts a demote to unlocked, unless it is held or waited for.
   void release(GlockName name);
   /// The glocks whose mode is changing.
   std::size_t changes() const { return changes_ != nullptr ? changes_->running() : 0; }
@@ -269,14 +286,14 @@ class GlockTable final : public LockClient {
 
   /// To be set before the first glock is acquired on a clustered mount.
   void set_keeper(GlockKeeper* keeper, BlockCache* cache);
-  /// The upper layer (the kernel's caches) must forget what it knows under an inode's glock, down to what `to` leaves
-  /// to this node. Awaited before the glock, which has no holders, comes down from the mode that it still has. Requests
-  /// wait meanwhile, unless the upper layer calls Glock::serve_while_invalidating(); called again if any was let in.
+  /// Invalidates what the upper layer (the kernel) caches under an inode's glock and may not keep in the mode `to`.
+  /// Awaited before the demote, when the glock has no holders. Requests wait meanwhile, unless the upper layer calls
+  /// Glock::serve_while_invalidating(). It is called again if any request was granted.
   std::function<Task<void>(Glock& glock, GlockMode to)> on_invalidate;
   /// How often on_invalidate was due. What was read under a glock may be remembered by the upper layer if this number
-  /// has not changed since the glock was let go.
+  /// has not changed since the glock was released.
   std::uint64_t invalidations() const { return invalidations_; }
-  /// Another node wants to free the inode, or memory is short: the upper layer should let go of what it does not use.
+  /// Another node wants to free the inode, or memory is short: the upper layer should release what it does not use.
   /// Must not wait.
   std::function<void(BlockNo inode)> on_free_wanted;
   /// The same for an inode that has been idle for long. Returns false if the upper layer has to be asked again later.
@@ -286,25 +303,25 @@ class GlockTable final : public LockClient {
   std::function<bool(BlockNo inode)> has_dirtiable_pages;
   GlockObserver* observer = nullptr;
 
-  /// The node dies: what is under way ends where it stands. Before anything that a keeper uses is destroyed.
+  /// The node dies: stops the mode changes in flight. Call it before anything that a keeper uses is destroyed.
   void abandon();
-  /// After a withdraw: every acquire from now on fails with EIO, those that wait too; no lock is given up any more.
+  /// After a withdraw: every acquire from now on fails with EIO, those that wait too; no glock is demoted any more.
   void refuse();
   bool refusing() const { return refusing_; }
-  /// Gives back the locks of this kind that no coroutine here holds or waits for.
-  Task<void> give_back(GlockType type);
-  /// Begins to give back those of what was freed. Where another node gets a resource group it makes inodes where others
-  /// were, and would have to call back two locks for each.
-  void give_back_unneeded();
-  /// No glock comes down any more; waits for those on their way. For unmounting, before the journal is shut down.
+  /// Releases the locks of this type that no coroutine here holds or waits for.
+  Task<void> release_all(GlockType type);
+  /// Starts to release the locks of freed inodes. Another node that gets their resource group creates inodes in the
+  /// same blocks, and would have to call back two locks for each.
+  void release_unneeded();
+  /// Starts no more demotes, and waits for those in flight. For unmounting, before the journal is shut down.
   Task<void> settle();
-  /// At the end of the mount, when nothing is cached any more: gives back every lock.
+  /// At the end of the mount, when nothing is cached any more: releases every lock.
   Task<void> leave();
   std::size_t size() const { return glocks_.size(); }
   /// What all glocks take of this process's memory, and their locks.
   std::uint64_t memory_bytes() const;
-  /// Glocks that are kept although nothing is cached under them may take so much; the least recently used are given
-  /// back first.
+  /// Glocks that are kept although nothing is cached under them may take so much; the least recently used are
+  /// released first.
   void set_idle_limit_bytes(std::uint64_t limit_bytes) { idle_limit_bytes_ = limit_bytes; }
   const GlockCounters& counters() const { return counters_; }
 

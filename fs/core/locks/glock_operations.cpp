@@ -5,14 +5,14 @@ namespace corral {
 namespace {
 constexpr GlockOperations kInode{.noun = "inode",
                                  .write = &GlockKeeper::write_inode,
-                                 .forget = &GlockKeeper::forget_inode,
+                                 .invalidate = &GlockKeeper::invalidate_inode,
                                  .known_to_kernel = true,
                                  .expects_changes = true,
                                  .deferred_is_local = true};
 /// It protects no blocks. The inode glock still orders every access to the disk.
 constexpr GlockOperations kData{
     .noun = "the data of inode", .write = nullptr, .known_to_kernel = true, .deferred_is_local = true};
-constexpr GlockOperations kResourceGroup{.noun = "resource group", .forget = &GlockKeeper::forget_group};
+constexpr GlockOperations kResourceGroup{.noun = "resource group", .invalidate = &GlockKeeper::invalidate_group};
 constexpr GlockOperations kIopen{.wanted = &GlockKeeper::iopen_wanted, .shared_holders_stay = true};
 constexpr GlockOperations kFreeze{.write = &GlockKeeper::write_everything, .changed_together = true};
 /// The grant itself is what the requesting node needs, so a hold time would be useless.

@@ -22,8 +22,8 @@ class GlockKeeper {
   virtual Task<Result<>> write_everything(Glock& glock) = 0;
   /// Merges this node's deltas into the statfs file.
   virtual Task<Result<>> write_statfs(Glock& glock) = 0;
-  virtual Task<void> forget_inode(GlockName name) = 0;
-  virtual Task<void> forget_group(GlockName name) = 0;
+  virtual Task<void> invalidate_inode(GlockName name) = 0;
+  virtual Task<void> invalidate_group(GlockName name) = 0;
   /// Another node wants to free an inode, and asks whether this one still has it in memory.
   virtual void iopen_wanted(GlockName name) = 0;
   virtual void thaw_wanted(GlockName name) = 0;
@@ -37,7 +37,7 @@ struct GlockOperations {
   /// journal would not touch those blocks. Null if the glock protects no blocks.
   Task<Result<>> (GlockKeeper::*write)(Glock&) = &GlockKeeper::write_blocks;
   /// Invalidates all state derived from the protected data, except cached blocks.
-  Task<void> (GlockKeeper::*forget)(GlockName) = nullptr;
+  Task<void> (GlockKeeper::*invalidate)(GlockName) = nullptr;
   /// Called when another node requests EX, whether or not this node holds the glock.
   void (GlockKeeper::*wanted)(GlockName) = nullptr;
   /// The kernel caches data that was read under it (GlockTable::on_invalidate).

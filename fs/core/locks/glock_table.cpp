@@ -56,8 +56,8 @@ bool GlockTable::visit(std::size_t& position, std::size_t count, const std::func
 
 void GlockTable::release(GlockName name) {
   const Glock* found = find(name);
-  if (found == nullptr || found->held_by_anyone() || found->contended() || found->changing_ || settled_) return;
-  get(name.type, name.number)->other_wants(GlockMode::exclusive);
+  if (found == nullptr || found->held_by_anyone() || found->contended() || found->is_converting() || settled_) return;
+  get(name.type, name.number)->request_demote(GlockMode::exclusive);
 }
 
 void GlockTable::abandon() {
@@ -68,7 +68,7 @@ void GlockTable::abandon() {
 void GlockTable::refuse() {
   refusing_ = true;
   for (const auto& [name, glock] : glocks_)
-    glock->refuse_all();
+    glock->fail_waiters();
 }
 
 void GlockTable::blocked(GlockName name, GlockMode wanted) {
@@ -77,8 +77,8 @@ void GlockTable::blocked(GlockName name, GlockMode wanted) {
   auto found = glocks_.find(name);
   if (found != glocks_.end()) {
     GlockRef glock(found->second.get());
-    glock->other_wants(wanted);
-    glock->is_called_back_ = glock->demote_to_.has_value();
+    glock->request_demote(wanted);
+    if (glock->demote_) glock->demote_->is_remote = true;
   }
   const auto tell = operations_of(name).wanted;
   if (wanted == GlockMode::exclusive && tell != nullptr) (keeper_->*tell)(name);
@@ -96,11 +96,11 @@ void GlockTable::wait_no_more() {
   if (refusing_ || std::exchange(waits_no_more_, true)) return;
   std::vector<GlockRef> busy;
   for (const auto& [name, glock] : glocks_)
-    if (glock->contended() || glock->changing_ || glock->running_) busy.emplace_back(glock.get());
+    if (glock->contended() || glock->state_ != GlockState::stable) busy.emplace_back(glock.get());
   std::ranges::sort(busy, {}, [](const GlockRef& glock) { return glock->name(); });
   for (const GlockRef& glock : busy) {
-    if (glock->changing_) lock_space_.cancel(glock->name());
-    glock->serve_queue();
+    if (glock->is_converting()) lock_space_.cancel(glock->name());
+    glock->run_queue();
     glock->change_ended_.notify_all();
   }
 }
@@ -115,33 +115,33 @@ bool GlockTable::too_many_idle() const {
 }
 
 void GlockTable::note_idle(Glock& glock) {
-  const bool can_be_given_back = !refusing_ && !settled_ && changes_ != nullptr;
-  if (!can_be_given_back || glock.is_linked()) return;
+  const bool may_release = !refusing_ && !settled_ && changes_ != nullptr;
+  if (!may_release || glock.is_linked()) return;
   idle_like(glock).push_back(glock);
   for (std::size_t evicted = 0; too_many_idle() && may_evict_more(evicted); ++evicted) {
     GlockRef oldest(&(unneeded_.empty() ? idle_ : unneeded_).front());  // this removes it from the list
-    oldest->other_wants(GlockMode::exclusive);
+    oldest->request_demote(GlockMode::exclusive);
   }
 }
 
-void GlockTable::give_back_unneeded() {
+void GlockTable::release_unneeded() {
   std::vector<GlockRef> unneeded;
   while (!unneeded_.empty())
     unneeded.emplace_back(&unneeded_.front());  // this removes it from the list
   for (const GlockRef& glock : unneeded)
-    glock->other_wants(GlockMode::exclusive);
+    glock->request_demote(GlockMode::exclusive);
 }
 
-Task<void> GlockTable::give_back(GlockType type) {
+Task<void> GlockTable::release_all(GlockType type) {
   std::vector<GlockRef> unused;
   for (const auto& [name, glock] : glocks_) {
     if (name.type == type && !glock->held_by_anyone() && !glock->contended()) unused.emplace_back(glock.get());
   }
   std::ranges::sort(unused, {}, [](const GlockRef& glock) { return glock->name(); });
   for (const GlockRef& glock : unused)
-    glock->other_wants(GlockMode::exclusive);
+    glock->request_demote(GlockMode::exclusive);
   for (const GlockRef& glock : unused) {
-    while (glock->running_)
+    while (glock->state_ != GlockState::stable && glock->state_ != GlockState::trying)
       co_await glock->change_ended_.wait();
   }
 }
@@ -167,13 +167,13 @@ std::vector<std::string> GlockTable::waiting() const {
   std::vector<std::string> lines;
   for (const auto& [name, glock] : glocks_) {
     // An iopen glock stays wanted after each probe, and no node waits for it.
-    const bool is_wanted = glock->demote_to_ && name.type != GlockType::iopen;
-    if (glock->queue_.empty() && !glock->changing_ && !is_wanted) continue;
+    const bool is_wanted = glock->demote_ && name.type != GlockType::iopen;
+    if (glock->queue_.empty() && !glock->is_converting() && !is_wanted) continue;
     lines.push_back(fmt::format(
         "{}: type {} number {}, node has {}, {} holders, {}{}{}", glock->describe(), static_cast<int>(name.type),
         name.number, kModes[static_cast<int>(glock->node_mode_)], glock->use_.describe(),
-        glock->queue_.empty() ? "" : "waited for, ", glock->changing_ ? "changing, " : "",
-        glock->demote_to_ ? fmt::format("others leave {}", kModes[static_cast<int>(*glock->demote_to_)]) : ""));
+        glock->queue_.empty() ? "" : "waited for, ", glock->is_converting() ? "changing, " : "",
+        glock->demote_ ? fmt::format("others leave {}", kModes[static_cast<int>(glock->demote_->to)]) : ""));
   }
   std::ranges::sort(lines);
   return lines;

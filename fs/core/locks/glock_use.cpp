@@ -43,6 +43,11 @@ void GlockUse::leave(GlockMode mode, Time now) {
   if (node_mode_for(mode) == GlockMode::exclusive) changed_before_ = now;
 }
 
+bool GlockUse::is_covered_by(GlockMode node_mode) const {
+  return node_mode == GlockMode::exclusive || !is_held() ||
+         (node_mode != GlockMode::unlocked && is_compatible_with(node_mode));
+}
+
 bool GlockUse::is_held_beyond(GlockMode mode) const {
   const bool shared_may_stay = operations_.shared_holders_stay && mode == GlockMode::shared;
   return shared_may_stay ? exclusive_ + deferred_ != 0 : is_held();
@@ -70,7 +75,7 @@ void GlockUse::note_streaming(Time now) {
   streaming_until_ = now + kMostBetweenChanges;
 }
 
-Time GlockUse::kept_until(Time now, const HandOverTime& hand_over, bool awaited) const {
+Time GlockUse::hold_time_end(Time now, const HandOverTime& hand_over, bool awaited) const {
   if (!operations_.has_hold_time) return granted_at_;
   if (streaming_since_ >= granted_at_ && now < streaming_until_) return streaming_since_ + hand_over.hold_to_change();
   if (is_changing(now, hand_over)) return granted_at_ + hand_over.hold_to_change();

@@ -6,6 +6,7 @@
 #include <cstdint>
 #include <optional>
 #include <string>
+#include <utility>
 
 #include "base/clock.h"
 #include "fs/core/locks/glock_operations.h"
@@ -47,9 +48,9 @@ class GlockUse {
   std::uint32_t entries() const { return entries_; }
   /// Rises with each holder that could change a file's data, and whenever other nodes could.
   std::uint64_t data_version() const { return data_version_; }
-  void lose_data() { ++data_version_; }
   /// Takes back what enter() has added for one holder.
   void keep_data() { --data_version_; }
+  bool is_covered_by(GlockMode node_mode) const;
   /// True if current holders prevent a demote to `mode`.
   bool is_held_beyond(GlockMode mode) const;
   /// The lowest mode to which the node can demote now, between the current and the target mode.
@@ -57,6 +58,14 @@ class GlockUse {
   /// "1 shared 0 deferred 0 exclusive"
   std::string describe() const;
 
+  void note_request(GlockMode mode) { exclusive_wanted_ |= node_mode_for(mode) == GlockMode::exclusive; }
+  /// The node has demoted to unlocked. A demote to a mode that is still held does not predict the next request.
+  void unlocked(bool exclusive_waits) {
+    ++data_version_;
+    exclusive_expected_ = std::exchange(exclusive_wanted_, exclusive_waits);
+  }
+  /// True if the node needed EX when it last had the glock.
+  bool expects_exclusive() const { return exclusive_expected_; }
   /// The node was granted a higher mode.
   void granted(Time now) { granted_at_ = now; }
   Time granted_at() const { return granted_at_; }
@@ -74,7 +83,7 @@ class GlockUse {
   void note_streaming(Time now);
   bool is_changing(Time now, const HandOverTime& hand_over) const;
   /// Returns the end of the hold time, given the current use. `awaited` means that local requests are queued.
-  Time kept_until(Time now, const HandOverTime& hand_over, bool awaited) const;
+  Time hold_time_end(Time now, const HandOverTime& hand_over, bool awaited) const;
 
  private:
   std::uint32_t& holders(GlockMode mode);
@@ -85,6 +94,8 @@ class GlockUse {
   std::uint32_t exclusive_ = 0;
   std::uint32_t finishing_ = 0;
   std::uint32_t entries_ = 0;
+  bool exclusive_wanted_ = false;    ///< since the last unlock
+  bool exclusive_expected_ = false;  ///< wanted before that unlock
   std::uint64_t data_version_ = 0;
   Time granted_at_{};
   Time streaming_since_{};

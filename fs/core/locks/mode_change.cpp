@@ -10,20 +10,22 @@ namespace corral {
 Task<void> ModeChange::run(GlockRef glock) {
   ModeChange change(*glock);
   co_await change.table_.executor_.yield();  // the caller of Glock::advance() must not be re-entered
-  while (glock->must_change()) {
+  while (glock->is_change_due()) {
     co_await change.change_once();
-    glock->serve_queue();
+    glock->run_queue();
     // Wake the caller of a try-lock now. The next change may wait for other nodes, which may in turn be waiting for a
     // glock that this caller holds.
     glock->change_ended_.notify_all();
   }
-  glock->running_ = false;
+  glock->set_state(GlockState::stable);
   glock->change_ended_.notify_all();
 }
 
 Task<void> ModeChange::attempt(GlockRef glock, std::shared_ptr<Attempt> attempt, GlockMode mode, LockHow how) {
   ModeChange change(*glock);
-  const LockAnswer reply = co_await change.ask_for(mode, how);
+  glock->set_state(GlockState::trying, mode);
+  const LockAnswer reply = co_await change.request_lock(mode, how);
+  glock->set_state(GlockState::stable);
   if (reply.outcome == LockOutcome::granted && !change.table_.refusing_) {
     change.note_granted(mode, reply.value);
     const bool still_wanted = attempt.use_count() > 1;
@@ -44,17 +46,16 @@ Task<void> ModeChange::change_once() {
     co_await glock_.change_ended_.wait_until(glock_.demote_retry_at_);
     co_return;
   }
-  if (!glock_.demote_to_) {
-    co_return co_await promote(glock_.first_waiting().mode);
-  }
-  // The minimum hold time benefits requests that the current mode can serve. A stuck queue has none.
-  if (!glock_.stuck() && !glock_.overdue()) {
+  if (!glock_.demote_) co_return co_await promote(glock_.first_waiter().mode);
+  // The minimum hold time benefits requests that the current mode can serve. There are none behind a request that needs
+  // a promote.
+  if (!glock_.needs_promote() && !glock_.overdue()) {
     // Check again before the hold time ends: a holder that has been idle since then counts as done.
-    co_await glock_.change_ended_.wait_until(std::min(glock_.kept_until(), glock_.now() + GlockUse::kBetweenReads));
+    co_await glock_.change_ended_.wait_until(std::min(glock_.hold_time_end(), glock_.now() + GlockUse::kBetweenReads));
     co_return;
   }
   // The wait may have changed what is held.
-  if (const std::optional<GlockMode> to = glock_.use_.next_demotion(glock_.node_mode_, *glock_.demote_to_))
+  if (const std::optional<GlockMode> to = glock_.use_.next_demotion(glock_.node_mode_, glock_.demote_->to))
     co_await invalidate_and_demote(*to);
 }
 
@@ -64,23 +65,20 @@ Task<void> ModeChange::invalidate_and_demote(GlockMode to) {
   if (table_.on_invalidate && operations_.known_to_kernel && !covers(to, glock_.node_mode_)) {
     const std::uint32_t entries_before = glock_.use_.entries();
     ++table_.invalidations_;
-    glock_.invalidating_ = true;
+    glock_.set_state(GlockState::invalidating, to);
     co_await table_.on_invalidate(glock_, to);
-    glock_.invalidating_ = glock_.serving_ = false;
+    glock_.set_state(GlockState::pending);
     if (glock_.use_.entries() != entries_before || glock_.held_by_anyone()) co_return;
   }
   co_await demote(to);
 }
 
 /// Requests a stronger mode than the node holds.
-Task<LockAnswer> ModeChange::ask_for(GlockMode mode, LockHow how) {
-  glock_.changing_ = true;
+Task<LockAnswer> ModeChange::request_lock(GlockMode mode, LockHow how) {
   // No blocks should be cached here. They would date from when other nodes held the lock.
   if (glock_.node_mode_ == GlockMode::unlocked && !glock_.blocks_.empty())
     co_await table_.cache_->release(glock_.blocks_);
-  LockAnswer reply = co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, mode, how, {});
-  glock_.changing_ = false;
-  co_return reply;
+  co_return co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, mode, how, {});
 }
 
 Task<void> ModeChange::promote(GlockMode wanted) {
@@ -91,11 +89,12 @@ Task<void> ModeChange::promote(GlockMode wanted) {
   }
   ++table_.counters_.promotes;
   // Otherwise a lookup followed by a create would wait for the other nodes twice.
-  const bool more_expected = glock_.exclusive_expected_ && mode == GlockMode::shared && operations_.expects_changes;
+  const bool more_expected =
+      glock_.use_.expects_exclusive() && mode == GlockMode::shared && operations_.expects_changes;
   const GlockMode asked = more_expected ? GlockMode::exclusive : mode;
-  glock_.asked_for_ = wanted;
-  const LockAnswer reply = co_await ask_for(asked, LockHow::wait);
-  glock_.asked_for_.reset();
+  glock_.set_state(GlockState::promoting, wanted);
+  const LockAnswer reply = co_await request_lock(asked, LockHow::wait);
+  glock_.set_state(GlockState::pending);
   switch (reply.outcome) {
     case LockOutcome::granted:
       note_granted(asked, reply.value);
@@ -111,15 +110,14 @@ Task<void> ModeChange::promote(GlockMode wanted) {
 void ModeChange::note_granted(GlockMode mode, const LockValue& value) {
   glock_.node_mode_ = mode;
   glock_.value_ = value;
-  glock_.forget_peer_handles();
+  glock_.invalidate_peer_handles();
   glock_.use_.granted(glock_.now());
 }
 
 /// Demotes, whether or not another node has asked for it.
 Task<void> ModeChange::demote(GlockMode to) {
-  CHECK_INVARIANT(!glock_.use_.is_held_beyond(to));
   if (covers(to, glock_.node_mode_)) co_return note_demoted(glock_.node_mode_);
-  glock_.changing_ = true;
+  glock_.set_state(GlockState::demoting, to);
   const Time begun = glock_.now();
   const bool may_have_changed =
       operations_.changed_together ? to == GlockMode::unlocked : glock_.node_mode_ == GlockMode::exclusive;
@@ -127,31 +125,30 @@ Task<void> ModeChange::demote(GlockMode to) {
   if (must_write) {
     Result<> written = co_await std::invoke(operations_.write, table_.keeper_, glock_);
     // After a failed freeze the node stays among those that make changes, so the others need not wait for its writes.
-    if (is_pool_full(written) && operations_.changed_together && glock_.node_mode_ == GlockMode::exclusive)
+    if (is_pool_full(written) && operations_.changed_together && glock_.node_mode_ == GlockMode::exclusive) {
+      glock_.set_state(GlockState::pending);
       co_return co_await demote(kChangeMode);
+    }
     if (is_pool_full(written) && !table_.refusing_) {
       // The node keeps the glock and serves its own requests, which may delete the file.
       glock_.demote_retry_at_ = glock_.now() + kPoolRetryInterval;
-      glock_.changing_ = false;
-      co_return;
+      co_return glock_.set_state(GlockState::pending);
     }
     if (!written && !table_.refusing_) table_.keeper_->glock_failed(written.error().within(glock_.describe()));
   }
   if (to == GlockMode::unlocked && !table_.refusing_) {
-    if (operations_.forget != nullptr) co_await std::invoke(operations_.forget, table_.keeper_, glock_.name_);
+    if (operations_.invalidate != nullptr) co_await std::invoke(operations_.invalidate, table_.keeper_, glock_.name_);
     co_await table_.cache_->release(glock_.blocks_);
   }
-  if (table_.refusing_) {
-    glock_.changing_ = false;  // write-back failed: keep the lock, so that other nodes do not see a partial state
-    co_return;
-  }
+  // Write-back has failed: keep the lock, so that other nodes do not see a partial state.
+  if (table_.refusing_) co_return glock_.set_state(GlockState::pending);
   ++table_.counters_.demotes;
-  if (glock_.is_called_back_ && table_.observer != nullptr)
+  if (glock_.demote_ && glock_.demote_->is_remote && table_.observer != nullptr)
     table_.observer->handed_over(glock_.name_, glock_.node_mode_, glock_.recent_thread());
-  glock_.forget_peer_handles();
+  glock_.invalidate_peer_handles();
   const LockAnswer reply =
       co_await table_.lock_space_.change(glock_.name_, glock_.node_mode_, to, LockHow::wait, glock_.value_);
-  glock_.changing_ = false;
+  glock_.set_state(GlockState::pending);
   if (reply.outcome == LockOutcome::withdrawn) {
     lock_space_lost();
     co_return;
@@ -162,15 +159,10 @@ Task<void> ModeChange::demote(GlockMode to) {
 
 void ModeChange::note_demoted(GlockMode mode) {
   glock_.node_mode_ = mode;
-  glock_.forget_peer_handles();
-  // A demote to a mode that is still held does not predict the next request.
-  if (mode == GlockMode::unlocked) {
-    glock_.use_.lose_data();
-    glock_.exclusive_expected_ = glock_.exclusive_wanted_;
-    glock_.exclusive_wanted_ = glock_.contended() && glock_.first_waiting().mode == GlockMode::exclusive;
-  }
-  if (glock_.demote_to_ && covers(*glock_.demote_to_, mode)) glock_.demote_to_.reset();
-  if (!glock_.demote_to_) glock_.is_called_back_ = false;
+  glock_.invalidate_peer_handles();
+  if (mode == GlockMode::unlocked)
+    glock_.use_.unlocked(glock_.contended() && glock_.first_waiter().mode == GlockMode::exclusive);
+  if (glock_.demote_ && covers(glock_.demote_->to, mode)) glock_.demote_.reset();
 }
 
 void ModeChange::lock_space_lost() {

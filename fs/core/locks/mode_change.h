@@ -1,5 +1,5 @@
-/// A glock's state transition: it promotes through the lockspace, and demotes for other nodes. The object exists for
-/// the duration of the transition and keeps the glock alive. docs/internals/LOCKING.md lists the steps.
+/// Drives a glock from GlockState::stable back to it: promotes through the lockspace, and demotes for other nodes. The
+/// coroutine keeps the glock alive. docs/internals/LOCKING.md lists the steps.
 #pragma once
 
 #include <memory>
@@ -25,7 +25,7 @@ class ModeChange {
   explicit ModeChange(Glock& glock) : glock_(glock), table_(glock.table_), operations_(operations_of(glock.name())) {}
 
   Task<void> change_once();
-  Task<LockAnswer> ask_for(GlockMode mode, LockHow how);
+  Task<LockAnswer> request_lock(GlockMode mode, LockHow how);
   Task<void> promote(GlockMode wanted);
   Task<void> invalidate_and_demote(GlockMode to);
   Task<void> demote(GlockMode to);

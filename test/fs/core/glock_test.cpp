@@ -45,8 +45,8 @@ class IdleKeeper final : public GlockKeeper {
   Task<Result<>> write_inode(Glock&) override { co_return Result<>{}; }
   Task<Result<>> write_everything(Glock&) override { co_return Result<>{}; }
   Task<Result<>> write_statfs(Glock&) override { co_return Result<>{}; }
-  Task<void> forget_inode(GlockName) override { co_return; }
-  Task<void> forget_group(GlockName) override { co_return; }
+  Task<void> invalidate_inode(GlockName) override { co_return; }
+  Task<void> invalidate_group(GlockName) override { co_return; }
   void iopen_wanted(GlockName) override {}
   void thaw_wanted(GlockName) override {}
   void glock_failed(const Error& error) override { FAIL(error.describe()); }
@@ -154,6 +154,53 @@ TEST_CASE("a node that looks at something before changing it is given it once, a
   CHECK(had == 3);
   node.settle();
   CHECK(glock->node_mode() == GlockMode::unlocked);
+}
+
+namespace {
+Task<void> invalidate_until(Signal& done, int& invalidations) {
+  ++invalidations;
+  co_await done.wait();
+}
+}  // namespace
+
+TEST_CASE("a request that is served during an invalidation repeats it, and none is served during the demote") {
+  Node node;
+  Signal invalidated(node.executor);
+  int had = 0, invalidations = 0;
+  node.table.on_invalidate = [&](Glock&, GlockMode) { return invalidate_until(invalidated, invalidations); };
+  GlockRef glock = node.table.get(kName.type, kName.number);
+  const auto request = [&] {
+    node.tasks.spawn(look_at_once(glock, had));
+    node.settle();
+  };
+  const auto end_invalidation = [&] {
+    invalidated.notify_all();
+    node.settle();
+  };
+  node.locks.allow(GlockMode::shared);
+  request();
+  node.table.blocked(kName, GlockMode::exclusive);
+  node.settle();
+  node.pass(1s);
+  request();
+  REQUIRE((had == 1 && invalidations == 1));
+
+  glock->serve_while_invalidating();
+  node.settle();
+  CHECK(had == 2);
+  end_invalidation();
+  CHECK(invalidations == 2);
+  request();
+  CHECK(had == 2);
+
+  end_invalidation();
+  glock->serve_while_invalidating();
+  node.settle();
+  CHECK((had == 2 && invalidations == 2));
+  node.locks.allow(GlockMode::unlocked);
+  node.locks.allow(GlockMode::shared);
+  node.settle();
+  CHECK(had == 3);
 }
 
 namespace {
