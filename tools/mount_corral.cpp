@@ -24,6 +24,7 @@
 #include "base/disk/return_lock.h"
 #include "base/memory/memory_lock.h"
 #include "base/memory/memory_reserve.h"
+#include "base/process/companion_process.h"
 #include "base/process/descriptor_limit.h"
 #include "base/process/descriptor_table.h"
 #include "base/process/trusted_program.h"
@@ -166,10 +167,7 @@ void Starter::report(int code) const {
 
 void leave_terminal() {
   if (chdir("/") != 0) complain(fmt::format("/: {}", strerror(errno)));
-  int null = open("/dev/null", O_RDWR | O_CLOEXEC);
-  for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
-    if (null >= 0) dup2(null, standard);
-  if (null > STDERR_FILENO) close(null);
+  silence_standard_streams();
 }
 
 void Starter::succeeded() {

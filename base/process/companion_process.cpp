@@ -51,6 +51,13 @@ void close_descriptors(unsigned first, unsigned last) {
     close(static_cast<int>(descriptor));
 }
 
+void silence_standard_streams() {
+  const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
+  for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
+    dup2(null, standard);
+  if (null > STDERR_FILENO) close(null);
+}
+
 int become_companion(const char* name, int descriptor) {
   constexpr int kKept = STDERR_FILENO + 1;
   prctl(PR_SET_NAME, name);
@@ -58,9 +65,7 @@ int become_companion(const char* name, int descriptor) {
     std::signal(signal, SIG_IGN);
   dup2(descriptor, kKept);
   close_descriptors(kKept + 1, ~0U);
-  const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
-  for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
-    dup2(null, standard);
+  silence_standard_streams();
   [[maybe_unused]] const int moved = chdir("/");
   return kKept;
 }

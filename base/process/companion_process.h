@@ -8,6 +8,9 @@ namespace corral {
 /// `descriptor` stays open, and the function returns its new number.
 int become_companion(const char* name, int descriptor);
 
+/// Points standard input, output and error to /dev/null.
+void silence_standard_streams();
+
 /// close_range(2), also where a seccomp filter refuses that call. If /proc is missing too, descriptors beyond 2^20 or
 /// the hard limit stay open. It allocates nothing, so a child of fork(2) or vfork(2) may call it.
 void close_descriptors(unsigned first, unsigned last);

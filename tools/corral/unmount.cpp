@@ -7,17 +7,16 @@
 #include <thread>
 #include <vector>
 
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <poll.h>
 #include <sys/mount.h>
 #include <sys/syscall.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "base/file_descriptor.h"
 #include "base/mount_table.h"
+#include "base/process/child_call.h"
 #include "base/process/filesystem_users.h"
 
 namespace corral {
@@ -45,33 +44,22 @@ bool ends_within(const FileDescriptor& process, Duration limit) {
   pollfd waiting{.fd = process.get(), .events = POLLIN, .revents = 0};
   return poll(&waiting, 1, static_cast<int>(limit / std::chrono::milliseconds(1))) == 1;
 }
-
-/// The child may outlive this program: readers of the program's output must not wait for it, nor may a ^C end it.
-void detach() {
-  setsid();
-  const int nothing = open("/dev/null", O_RDWR);
-  for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
-    if (nothing >= 0) dup2(nothing, standard);
-}
 }  // namespace
 
 /// In a process of its own, because umount(2) waits for as long as the mount's process takes.
 Result<> unmount_within(const std::string& directory, Duration limit) {
-  const pid_t child = fork();
-  if (child < 0) return fail(errno, "cannot start a process: {}", std::strerror(errno));
-  if (child == 0) {
-    detach();
-    _exit(umount2(directory.c_str(), UMOUNT_NOFOLLOW) == 0 ? 0 : errno);
-  }
-  const FileDescriptor handle = handle_of(child);
-  if (handle && !ends_within(handle, limit))
+  const auto unmount = [&directory] {
+    setsid();  // a ^C must not end the child
+    return umount2(directory.c_str(), UMOUNT_NOFOLLOW) == 0 ? 0 : errno;
+  };
+  const Result<int> reply = call_in_child<int>(unmount, {.limit = limit, .detached = true});
+  if (!reply && reply.error().code() == ETIMEDOUT)
     return fail(ETIMEDOUT,
                 "{}: still unmounting after {} s: the disk or the mount process does not respond, or there is much to "
                 "write; the unmount continues in the background",
                 directory, limit / std::chrono::seconds(1));
-  int status = 0;
-  waitpid(child, &status, 0);
-  const int code = WIFEXITED(status) ? WEXITSTATUS(status) : EINTR;
+  if (!reply && reply.error().code() != ECHILD) return std::unexpected(reply.error());
+  const int code = reply.value_or(EINTR);
   if (code == 0) return {};
   if (code != EBUSY) return fail(code, "{}: {}", directory, std::strerror(code));
   const std::string users = name_processes(processes_below(directory));

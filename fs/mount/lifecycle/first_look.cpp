@@ -1,18 +1,11 @@
 #include "fs/mount/lifecycle/first_look.h"
 
-#include <csignal>
 #include <cstring>
 
-#include <nlohmann/json.hpp>
-#include <sys/mman.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
-
 #include "base/async/helper_threads.h"
-#include "base/file_descriptor.h"
+#include "base/process/child_call.h"
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/area.h"
-#include "fs/mount/handover/saved_mount.h"
 #include "journal/offline/volume_size.h"
 
 namespace corral {
@@ -79,13 +72,18 @@ Result<FirstLook> look_in_this_process(const MountArguments& arguments) {
   return loop.run_until_done(open_and_look(loop, arguments));
 }
 
-/// CBOR keeps the bytes of a path that is not UTF-8.
-[[noreturn]] void look_and_reply(const MountArguments& arguments, int output) {
+struct LookReply {
+  FirstLook look{};
+  int code = 0;
+  std::string error{};
+};
+void fields(auto& visit, LookReply& it) {
+  visit(it.look.clustered, it.look.volume_options, it.code, it.error);
+}
+
+LookReply look_and_reply(const MountArguments& arguments) {
   const Result<FirstLook> look = look_in_this_process(arguments);
-  const std::vector<std::uint8_t> bytes =
-      nlohmann::json::to_cbor(look ? nlohmann::json{{"clustered", look->clustered}, {"options", look->volume_options}}
-                                   : nlohmann::json{{"code", look.error().code()}, {"error", look.error().describe()}});
-  _exit(std::cmp_equal(write(output, bytes.data(), bytes.size()), bytes.size()) ? 0 : 1);
+  return look ? LookReply{.look = *look} : LookReply{.code = look.error().code(), .error = look.error().describe()};
 }
 }  // namespace
 
@@ -115,20 +113,12 @@ Result<> check_can_start_threads() {
 }
 
 Result<FirstLook> take_first_look(const MountArguments& arguments) {
-  const FileDescriptor reply(memfd_create("corral-first-look", MFD_CLOEXEC));
-  const pid_t parent = getpid();
-  const pid_t child = reply ? fork() : -1;
-  if (child < 0) return fail(errno, "cannot start a process: {}; check pids.max and ulimit -u", std::strerror(errno));
-  if (child == 0) {
-    prctl(PR_SET_PDEATHSIG, SIGKILL);
-    if (getppid() != parent) _exit(1);
-    look_and_reply(arguments, reply.get());
-  }
-  TEMP_FAILURE_RETRY(waitpid(child, nullptr, 0));
-  const auto found = nlohmann::json::from_cbor(read_stored_state(reply.get()).value_or(""), true, false);
-  if (!found.is_object()) return fail(EIO, "{}: the process that was reading the volume has died", arguments.device);
-  if (found.contains("error")) return fail(found.value("code", EIO), "{}", found.value("error", ""));
-  return FirstLook{.clustered = found.value("clustered", false), .volume_options = found.value("options", "")};
+  const Result<LookReply> reply = call_in_child<LookReply>([&arguments] { return look_and_reply(arguments); }, {});
+  if (!reply && reply.error().code() == ECHILD)
+    return fail(EIO, "{}: the process that was reading the volume has died", arguments.device);
+  TRY_VOID(reply);
+  if (!reply->error.empty()) return fail(reply->code, "{}", reply->error);
+  return reply->look;
 }
 
 }  // namespace corral

@@ -1,15 +1,13 @@
 #include "fs/mount/users/scan_commands.h"
 
 #include <algorithm>
-#include <array>
 #include <cstdio>
 #include <functional>
 
-#include <fcntl.h>
 #include <fmt/format.h>
 #include <sys/prctl.h>
-#include <unistd.h>
 
+#include "base/process/child_call.h"
 #include "base/process/filesystem_users.h"
 #include "base/process/process_scan.h"
 #include "fs/mount/users/loop_users.h"
@@ -50,36 +48,15 @@ std::string list_open_files(ProcessScan& scan) {
   return fields;
 }
 
-/// A process cannot be reaped while an abandoned scan hangs in one of its threads. So a child does the work, and passes
-/// the output with its length, because that thread would also keep the pipe open.
+/// A process cannot be reaped while an abandoned scan hangs in one of its threads. So a child does the work.
 int print_from_child(const std::function<std::string()>& work) {
   // Nobody must take this for a mount process.
   prctl(PR_SET_NAME, "corral-scan");
-  std::array<int, 2> ends{};
-  const pid_t child = pipe2(ends.data(), O_CLOEXEC) == 0 ? fork() : -1;
-  if (child < 0) {
-    std::perror("mount.corral: cannot start a process");
-    return 1;
-  }
-  if (child == 0) {
-    const int nothing = open("/dev/null", O_RDWR);
-    for (const int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})
-      dup2(nothing, standard);
-    const std::string output = work();
-    const std::size_t bytes = output.size();
-    std::FILE* pipe = fdopen(ends[1], "w");
-    const bool sent = pipe != nullptr && std::fwrite(&bytes, sizeof(bytes), 1, pipe) == 1 &&
-                      std::fwrite(output.data(), 1, bytes, pipe) == bytes && std::fclose(pipe) == 0;
-    _exit(sent ? 0 : 1);
-  }
-  close(ends[1]);
-  const std::unique_ptr<std::FILE, int (*)(std::FILE*)> pipe(fdopen(ends[0], "r"), std::fclose);
-  if (std::size_t bytes = 0; pipe && std::fread(&bytes, sizeof(bytes), 1, pipe.get()) == 1) {
-    std::string output(bytes, '\0');
-    if (std::fread(output.data(), 1, bytes, pipe.get()) == bytes)
-      return std::fwrite(output.data(), 1, bytes, stdout) == bytes && std::fflush(stdout) == 0 ? 0 : 1;
-  }
-  std::fputs("mount.corral: the scan of /proc was killed\n", stderr);
+  const Result<std::string> output = call_in_child(work, {.detached = true, .waits_for_exit = false});
+  if (output)
+    return std::fwrite(output->data(), 1, output->size(), stdout) == output->size() && std::fflush(stdout) == 0 ? 0 : 1;
+  const Error& error = output.error();
+  fmt::print(stderr, "mount.corral: {}\n", error.code() == ECHILD ? "the scan of /proc was killed" : error.describe());
   return 1;
 }
 }  // namespace

@@ -12,7 +12,6 @@
 #include "dlm/cluster/net/address.h"
 #include "test/support/catch.h"
 #include "tools/doctor/block_device_checks.h"
-#include "tools/doctor/bounded.h"
 #include "tools/doctor/host_checks.h"
 #include "tools/doctor/network_checks.h"
 
@@ -202,22 +201,6 @@ TEST_CASE("a limit after which the kernel would end a mount is told") {
   host.put("proc/sys/fs/fuse/max_request_timeout", "600");
   check_request_timeouts(folders, none);
   CHECK(severities(none) == "warning fuse\n");
-}
-
-TEST_CASE("a check that hangs or dies does not keep the others") {
-  CHECK(run_bounded(std::chrono::seconds(60), [] { return nlohmann::json{{"answer", 42}}; }) ==
-        nlohmann::json{{"answer", 42}});
-  // More than a pipe holds.
-  const std::string long_text(1 << 20, 'x');
-  CHECK(run_bounded(std::chrono::seconds(60), [&] { return nlohmann::json(long_text); }) == long_text);
-  CHECK_FALSE(run_bounded(std::chrono::milliseconds(20), []() -> nlohmann::json {
-    for (;;)
-      pause();
-  }));
-  CHECK_FALSE(run_bounded(std::chrono::seconds(60), []() -> nlohmann::json {
-    raise(SIGKILL);
-    return {};
-  }));
 }
 
 TEST_CASE("peers that answer and peers that do not") {

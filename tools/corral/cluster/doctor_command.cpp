@@ -10,6 +10,7 @@
 #include <sys/sysmacros.h>
 
 #include "base/disk/open_device.h"
+#include "base/process/child_call.h"
 #include "base/quoted.h"
 #include "fs/mount/events/event_hooks.h"
 #include "fs/mount/users/dead_descriptors.h"
@@ -20,7 +21,6 @@
 #include "tools/corral/outcome.h"
 #include "tools/corral/report_file.h"
 #include "tools/doctor/block_device_checks.h"
-#include "tools/doctor/bounded.h"
 #include "tools/doctor/disk_checks.h"
 #include "tools/doctor/host_checks.h"
 #include "tools/doctor/monitor_checks.h"
@@ -42,10 +42,18 @@ constexpr int kProblems = 3;
 constexpr Duration kLimit = std::chrono::seconds(20);
 constexpr Duration kConnectLimit = std::chrono::seconds(3);
 
+/// A hung disk or network must not stop the other checks. Returns nothing if `work` has not returned within `limit`.
+std::optional<json> run_bounded(Duration limit, const std::function<json()>& work) {
+  const auto encoded = [&work] { return work().dump(-1, ' ', false, json::error_handler_t::replace); };
+  const Result<std::string> text = call_in_child(encoded, {.limit = limit});
+  if (!text) return std::nullopt;
+  return json::parse(*text);
+}
+
 /// Checks of one kind in a process of their own; what they gave besides findings.
 template <class Work>
 json bounded(const std::string& what, Duration limit, Findings& findings, Work work) {
-  const auto answer = doctor::run_bounded(limit, [&work] {
+  const auto answer = run_bounded(limit, [&work] {
     Findings found;
     json rest = work(found);
     return json{{"findings", found.all()}, {"rest", std::move(rest)}};
@@ -229,7 +237,7 @@ Result<> write_bug_report(const std::string& name, json report, const std::strin
                                                                                    return describe_mounts(device);
                                                                                  }}};
   for (const auto& [part, describe] : parts) {
-    const std::optional<json> found = doctor::run_bounded(kLimit, describe);
+    const std::optional<json> found = run_bounded(kLimit, describe);
     if (found)
       report.update(*found);
     else
