@@ -5,6 +5,7 @@
 #include <chrono>
 #include <climits>
 #include <cstring>
+#include <functional>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -36,11 +37,8 @@ namespace {
 /// One request to the kernel: large enough to keep any device streaming, small enough that others get their turn.
 constexpr std::uint64_t kMostTransferBytes = 4 << 20;
 constexpr std::size_t kMostVectors = IOV_MAX;
-/// With fewer requests under way the loop's thread has time for all, and waking another would only delay them.
+/// With fewer requests in flight the loop's thread has time for all, and waking another would only delay them.
 constexpr std::uint64_t kLeastForThreads = 4;
-/// A process that was killed keeps its locks until its last transfers have ended. Nothing tells when; it is looked at.
-constexpr std::chrono::seconds kLongestAfterlife{5};
-constexpr std::chrono::milliseconds kAfterlifeCheck{10};
 
 /// Where in a list of spans a transfer stands.
 template <class Span>
@@ -101,47 +99,61 @@ std::unexpected<Error> in_use(const std::string& path, int descriptor) {
   return fail(EBUSY, "{} is in use{}{}", path, users.empty() ? "" : ": ", users);
 }
 
-Result<FileDescriptor> open_block_device(const std::string& path, int flags, bool exclusive) {
-  const auto give_up = std::chrono::steady_clock::now() + kLongestAfterlife;
-  for (;;) {
-    FileDescriptor file(open(path.c_str(), flags | (exclusive ? O_EXCL : 0)));
-    if (file) return file;
-    const int error = errno;
-    if (error != EBUSY) return fail(error, "cannot open {}: {}", path, std::strerror(error));
-    // An unmount under way shows nowhere any more, and still holds the device.
-    const FileDescriptor shared(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-    if (!describe_users(shared.get()).empty() || std::chrono::steady_clock::now() >= give_up)
-      return in_use(path, shared.get());
-    std::this_thread::sleep_for(kAfterlifeCheck);
+/// The kernel releases a device some time after its user has gone, and no event tells when. `is_releasing` tries to
+/// get the device, and returns true if only such a user is in the way.
+void wait_for_release(const std::function<bool(Duration waited)>& is_releasing) {
+  constexpr std::chrono::seconds kLongestRelease{5};
+  constexpr std::chrono::milliseconds kReleasePoll{10};
+  const auto began = std::chrono::steady_clock::now();
+  for (Duration waited{}; is_releasing(waited) && waited < kLongestRelease;) {
+    std::this_thread::sleep_for(kReleasePoll);
+    waited = std::chrono::steady_clock::now() - began;
   }
 }
 
-/// The loop device of an unmounted volume detaches itself at its last close. A call that was under way delays that.
-bool may_detach_soon(const std::string& loop_device, std::chrono::nanoseconds waited) {
+Result<FileDescriptor> open_block_device(const std::string& path, int flags, bool exclusive) {
+  const auto open_shared = [&path] { return FileDescriptor(open(path.c_str(), O_RDONLY | O_CLOEXEC)); };
+  FileDescriptor file;
+  int error = 0;
+  wait_for_release([&](Duration) {
+    file = FileDescriptor(open(path.c_str(), flags | (exclusive ? O_EXCL : 0)));
+    error = file ? 0 : errno;
+    // An unmount in flight is in no mount table, but still holds the device.
+    return error == EBUSY && describe_users(open_shared().get()).empty();
+  });
+  if (error == EBUSY) return in_use(path, open_shared().get());
+  if (error != 0) return fail(error, "cannot open {}: {}", path, std::strerror(error));
+  return file;
+}
+
+/// The loop device of an unmounted volume detaches itself at its last close. A system call in flight delays that.
+bool may_detach_soon(const std::string& loop_device, Duration waited) {
   constexpr std::chrono::milliseconds kLongestCall{500};
   const std::string name = loop_device.substr(loop_device.rfind('/') + 1);
   // The attributes disappear when the device is detached.
-  if (waited >= kLongestAfterlife || first_line("/sys/block/" + name + "/loop/autoclear") == "0") return false;
+  if (first_line("/sys/block/" + name + "/loop/autoclear") == "0") return false;
   return waited < kLongestCall ||
          describe_users(FileDescriptor(open(loop_device.c_str(), O_PATH | O_CLOEXEC)).get()).empty();
 }
 
 Result<> lock_file(const std::string& path, int descriptor, StorageOptions options) {
   const bool shared = options.read_only || options.shared_file;
-  const auto give_up = std::chrono::steady_clock::now() + kLongestAfterlife;
-  while (flock(descriptor, (shared ? LOCK_SH : LOCK_EX) | LOCK_NB) != 0) {
-    if (errno != EWOULDBLOCK) return fail(errno, "cannot lock {}: {}", path, std::strerror(errno));
-    if (!is_locked_by_nobody_alive(descriptor) || std::chrono::steady_clock::now() >= give_up)
-      return in_use(path, descriptor);
-    std::this_thread::sleep_for(kAfterlifeCheck);
-  }
-  const auto began = std::chrono::steady_clock::now();
-  for (std::string loop_device; !shared && !(loop_device = find_loop_device(descriptor)).empty();) {
-    if (!may_detach_soon(loop_device, std::chrono::steady_clock::now() - began))
-      return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
-    std::this_thread::sleep_for(kAfterlifeCheck);
-  }
-  return {};
+  int error = 0;
+  wait_for_release([&](Duration) {
+    error = flock(descriptor, (shared ? LOCK_SH : LOCK_EX) | LOCK_NB) == 0 ? 0 : errno;
+    // A killed process keeps its locks until its last I/O has completed.
+    return error == EWOULDBLOCK && is_locked_by_nobody_alive(descriptor);
+  });
+  if (error == EWOULDBLOCK) return in_use(path, descriptor);
+  if (error != 0) return fail(error, "cannot lock {}: {}", path, std::strerror(error));
+  if (shared) return {};
+  std::string loop_device;
+  wait_for_release([&](Duration waited) {
+    loop_device = find_loop_device(descriptor);
+    return !loop_device.empty() && may_detach_soon(loop_device, waited);
+  });
+  if (loop_device.empty()) return {};
+  return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
 }
 
 /// Whether single sectors can be transferred directly: some filesystems take O_DIRECT at open and refuse small
