@@ -10,49 +10,61 @@
 
 namespace corral {
 
-template <class Value, std::size_t kDescriptors>
-struct DescriptorMessage {
+/// The arguments of sendmsg(2) or recvmsg(2), for a payload of any length.
+template <std::size_t kDescriptors>
+class DescriptorFrame {
+ public:
+  using Descriptors = std::array<int, kDescriptors>;
+
+  DescriptorFrame(void* payload, std::size_t bytes) : part_{payload, bytes} {
+    header_.msg_iov = &part_;
+    header_.msg_iovlen = 1;
+    header_.msg_control = control_.data();
+    header_.msg_controllen = control_.size();
+  }
+  DescriptorFrame(const DescriptorFrame&) = delete;
+  DescriptorFrame& operator=(const DescriptorFrame&) = delete;
+  ~DescriptorFrame() = default;
+
   /// Returns false, with errno set, if nothing was sent.
-  bool send(int socket) {
-    Frame frame(value);
-    auto* rights = reinterpret_cast<cmsghdr*>(frame.control.data());
+  bool send(int socket, const Descriptors& descriptors) {
+    auto* rights = reinterpret_cast<cmsghdr*>(control_.data());
     rights->cmsg_level = SOL_SOCKET;
     rights->cmsg_type = SCM_RIGHTS;
     rights->cmsg_len = CMSG_LEN(sizeof(descriptors));
     std::memcpy(CMSG_DATA(rights), descriptors.data(), sizeof(descriptors));
-    return sendmsg(socket, &frame.header, MSG_NOSIGNAL) >= 0;
+    return sendmsg(socket, &header_, MSG_NOSIGNAL) >= 0;
   }
 
-  /// `flags` are those of recvmsg(2). The caller owns the descriptors. With MSG_PEEK they are duplicates.
+  /// Returns the payload's length, or 0 if no message with so many descriptors has arrived. `flags` are those of
+  /// recvmsg(2). The caller owns the descriptors. With MSG_PEEK they are duplicates.
+  std::size_t receive(int socket, int flags, Descriptors& descriptors) {
+    const ssize_t length = recvmsg(socket, &header_, flags | MSG_CMSG_CLOEXEC);
+    const cmsghdr* rights = length > 0 ? CMSG_FIRSTHDR(&header_) : nullptr;
+    if (rights == nullptr || rights->cmsg_len != CMSG_LEN(sizeof(descriptors))) return 0;
+    std::memcpy(descriptors.data(), CMSG_DATA(rights), sizeof(descriptors));
+    return static_cast<std::size_t>(length);
+  }
+
+ private:
+  iovec part_;
+  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(Descriptors))> control_{};
+  msghdr header_{};
+};
+
+template <class Value, std::size_t kDescriptors>
+struct DescriptorMessage {
+  bool send(int socket) { return DescriptorFrame<kDescriptors>(&value, sizeof(value)).send(socket, descriptors); }
+
   static std::optional<DescriptorMessage> receive(int socket, int flags) {
     DescriptorMessage message;
-    Frame frame(message.value);
-    if (recvmsg(socket, &frame.header, flags | MSG_CMSG_CLOEXEC) <= 0) return std::nullopt;
-    const cmsghdr* rights = CMSG_FIRSTHDR(&frame.header);
-    if (rights == nullptr || rights->cmsg_len != CMSG_LEN(sizeof(descriptors))) return std::nullopt;
-    std::memcpy(message.descriptors.data(), CMSG_DATA(rights), sizeof(descriptors));
+    DescriptorFrame<kDescriptors> frame(&message.value, sizeof(message.value));
+    if (frame.receive(socket, flags, message.descriptors) == 0) return std::nullopt;
     return message;
   }
 
   Value value{};
   std::array<int, kDescriptors> descriptors{};
-
- private:
-  struct Frame {
-    explicit Frame(Value& payload) : part{&payload, sizeof(payload)} {
-      header.msg_iov = &part;
-      header.msg_iovlen = 1;
-      header.msg_control = control.data();
-      header.msg_controllen = control.size();
-    }
-    Frame(const Frame&) = delete;
-    Frame& operator=(const Frame&) = delete;
-    ~Frame() = default;
-
-    iovec part;
-    alignas(cmsghdr) std::array<char, CMSG_SPACE(kDescriptors * sizeof(int))> control{};
-    msghdr header{};
-  };
 };
 
 }  // namespace corral

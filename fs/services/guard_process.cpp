@@ -26,6 +26,7 @@
 #include "base/memory/memory_reserve.h"
 #include "base/process/control_group.h"
 #include "base/process/descendants.h"
+#include "base/process/descriptor_message.h"
 #include "base/process/process_start.h"
 #include "fs/services/service.h"
 #include "fs/services/service_addresses.h"
@@ -168,20 +169,10 @@ void hold_on_to_time() {
 
 bool Guard::take_first_message() {
   std::vector<char> text(2 * kMostDefinitionBytes + 4096);
-  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(int))> control{};
-  iovec part{text.data(), text.size()};
-  msghdr packet{};
-  packet.msg_iov = &part;
-  packet.msg_iovlen = 1;
-  packet.msg_control = control.data();
-  packet.msg_controllen = control.size();
-  const ssize_t got = recvmsg(mount_.get(), &packet, MSG_CMSG_CLOEXEC);
-  if (got <= 0) return false;
-  if (const cmsghdr* header = CMSG_FIRSTHDR(&packet); header != nullptr && header->cmsg_type == SCM_RIGHTS) {
-    int descriptor = -1;
-    std::memcpy(&descriptor, CMSG_DATA(header), sizeof(descriptor));
-    listener_ = FileDescriptor(descriptor);
-  }
+  std::array<int, 1> listener{};
+  const std::size_t got = DescriptorFrame<1>(text.data(), text.size()).receive(mount_.get(), 0, listener);
+  if (got == 0) return false;
+  listener_ = FileDescriptor(listener[0]);
   const json message = json::parse(text.data(), text.data() + got, nullptr, false);
   if (!message.is_object()) return false;
   const auto service = Service::parse(message.value("name", ""), message.value("definition", ""));

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "base/process/control_group.h"
+#include "base/process/descriptor_message.h"
 #include "base/process/process_start.h"
 #include "fs/services/guard_process.h"
 #include "fs/services/service_addresses.h"
@@ -27,19 +28,7 @@ std::int64_t nanoseconds(Time time) {
 
 Result<> send_first(int connection, const json& message, int listener) {
   std::string text = message.dump();
-  iovec part{text.data(), text.size()};
-  alignas(cmsghdr) std::array<char, CMSG_SPACE(sizeof(int))> control{};
-  msghdr packet{};
-  packet.msg_iov = &part;
-  packet.msg_iovlen = 1;
-  packet.msg_control = control.data();
-  packet.msg_controllen = control.size();
-  cmsghdr* header = CMSG_FIRSTHDR(&packet);
-  header->cmsg_level = SOL_SOCKET;
-  header->cmsg_type = SCM_RIGHTS;
-  header->cmsg_len = CMSG_LEN(sizeof(listener));
-  std::memcpy(CMSG_DATA(header), &listener, sizeof(listener));
-  if (sendmsg(connection, &packet, MSG_NOSIGNAL) < 0)
+  if (!DescriptorFrame<1>(text.data(), text.size()).send(connection, {listener}))
     return fail(errno, "cannot send a command to the service's guard: {}", std::strerror(errno));
   return {};
 }
