@@ -18,6 +18,7 @@
 #include <sys/wait.h>
 
 #include "base/mount_table.h"
+#include "base/process/process_start.h"
 #include "deploy/csi/files.h"
 #include "deploy/csi/status.h"
 
@@ -159,11 +160,7 @@ Result<CommandOutput> Host::capture(const Command& command) const {
   const std::array<FileDescriptor, 3> standard{FileDescriptor(open("/dev/null", O_RDONLY | O_CLOEXEC)),
                                                FileDescriptor(memfd_create("output", MFD_CLOEXEC)),
                                                FileDescriptor(memfd_create("errors", MFD_CLOEXEC))};
-  std::vector<char*> words;
-  words.reserve(command.words.size() + 1);
-  for (const std::string& word : command.words)
-    words.push_back(const_cast<char*>(word.c_str()));
-  words.push_back(nullptr);
+  std::vector<char*> words = pointers_to(command.words);
 
   const pid_t driver = getpid();
   const pid_t child = standard[0] && standard[1] && standard[2] ? fork() : -1;

@@ -137,9 +137,4 @@ Task<Result<>> write_volume(Executor& executor, Device& device, const VolumeImag
   co_return co_await writer.run();
 }
 
-Task<Result<>> format_device(Executor& executor, Device& device, FormatOptions options) {
-  CO_TRY(auto image, VolumeImage::plan(options, device.geometry()));
-  co_return co_await write_volume(executor, device, image);
-}
-
 }  // namespace corral::mkfs

@@ -24,7 +24,4 @@ struct WriteOptions {
 /// interrupted half-way is none. Suspends. The references stay valid until it ends.
 Task<Result<>> write_volume(Executor& executor, Device& device, const VolumeImage& image, WriteOptions options = {});
 
-/// Plans and writes in one step, for tests: errors as VolumeImage::plan() and the device give them.
-Task<Result<>> format_device(Executor& executor, Device& device, FormatOptions options);
-
 }  // namespace corral::mkfs

@@ -36,7 +36,6 @@ class Meeting {
   /// Takes a seat and waits for another host. Returns its greeting, or null if none has come in time. Fails with EBUSY
   /// if the seats are taken or hold data.
   Task<Result<nlohmann::json>> meet(nlohmann::json greeting, Duration patience);
-  bool is_seated() const { return seat_.has_value(); }
   bool is_first() const { return seat_ == 0; }
   /// The other host can be waited for.
   bool has_company() const { return other_id_ != 0; }

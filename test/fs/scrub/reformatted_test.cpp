@@ -3,6 +3,7 @@
 
 #include "test/fs/scrub/repair_judge.h"
 #include "test/support/file_census.h"
+#include "test/support/format_image.h"
 #include "test/support/mounted_volume.h"
 #include "test/support/sweep.h"
 
@@ -20,7 +21,7 @@ DiskImage with_new_volume(DiskImage image, mkfs::FormatOptions options, std::uin
   options.lock_protocol = mkfs::kLockNolock;
   SimulatedVolume bench(std::move(image));
   bench.disk.keep_no_history();
-  must(bench.run(mkfs::format_device(bench.executor, bench.device, options)));
+  must(bench.run(format_device(bench.executor, bench.device, options)));
   MountedVolume mounted(bench.disk);
   for (std::uint64_t i = 0; i < files; ++i) {
     const std::vector contents(2 << 20, static_cast<std::byte>(i + 1));

@@ -2,6 +2,7 @@
 
 #include "base/ondisk/validate.h"
 #include "test/support/catch.h"
+#include "test/support/format_image.h"
 #include "test/support/manual_clock.h"
 #include "test/support/simulated_device.h"
 
@@ -139,10 +140,10 @@ TEST_CASE("format_device plans for the device that it writes to") {
   Bench bench;
   FormatOptions options = small_volume();
   options.journals = 40;
-  auto refused = run_to_end(bench.clock, bench.executor, format_device(bench.executor, bench.device, options));
+  auto refused = run_to_end(bench.clock, bench.executor, test::format_device(bench.executor, bench.device, options));
   REQUIRE(!refused);
   CHECK(refused.error().code() == ENOSPC);
   CHECK(bench.device.counters().writes == 0);
-  REQUIRE(run_to_end(bench.clock, bench.executor, format_device(bench.executor, bench.device, small_volume())));
+  REQUIRE(run_to_end(bench.clock, bench.executor, test::format_device(bench.executor, bench.device, small_volume())));
   CHECK(superblock_of(bench.disk.contents()));
 }
