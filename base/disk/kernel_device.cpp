@@ -5,7 +5,6 @@
 #include <chrono>
 #include <climits>
 #include <cstring>
-#include <functional>
 #include <thread>
 #include <utility>
 #include <vector>
@@ -99,31 +98,31 @@ std::unexpected<Error> in_use(const std::string& path, int descriptor) {
   return fail(EBUSY, "{} is in use{}{}", path, users.empty() ? "" : ": ", users);
 }
 
-/// The kernel releases a device some time after its user has gone, and no event tells when. `is_releasing` tries to
-/// get the device, and returns true if only such a user is in the way.
-void wait_for_release(const std::function<bool(Duration waited)>& is_releasing) {
-  constexpr std::chrono::seconds kLongestRelease{5};
-  constexpr std::chrono::milliseconds kReleasePoll{10};
-  const auto began = std::chrono::steady_clock::now();
-  for (Duration waited{}; is_releasing(waited) && waited < kLongestRelease;) {
-    std::this_thread::sleep_for(kReleasePoll);
-    waited = std::chrono::steady_clock::now() - began;
+/// The kernel releases a device some time after its user has gone, and no event tells when.
+class ReleasePoll {
+ public:
+  Duration waited() const { return std::chrono::steady_clock::now() - began_; }
+  /// Sleeps until the next try. Returns false if it is time to give up.
+  bool wait() const {
+    if (waited() >= std::chrono::seconds(5)) return false;
+    std::this_thread::sleep_for(std::chrono::milliseconds(10));
+    return true;
   }
-}
+
+ private:
+  std::chrono::steady_clock::time_point began_ = std::chrono::steady_clock::now();
+};
 
 Result<FileDescriptor> open_block_device(const std::string& path, int flags, bool exclusive) {
-  const auto open_shared = [&path] { return FileDescriptor(open(path.c_str(), O_RDONLY | O_CLOEXEC)); };
-  FileDescriptor file;
-  int error = 0;
-  wait_for_release([&](Duration) {
-    file = FileDescriptor(open(path.c_str(), flags | (exclusive ? O_EXCL : 0)));
-    error = file ? 0 : errno;
+  for (const ReleasePoll release;;) {
+    FileDescriptor file(open(path.c_str(), flags | (exclusive ? O_EXCL : 0)));
+    if (file) return file;
+    const int error = errno;
+    if (error != EBUSY) return fail(error, "cannot open {}: {}", path, std::strerror(error));
     // An unmount in flight is in no mount table, but still holds the device.
-    return error == EBUSY && describe_users(open_shared().get()).empty();
-  });
-  if (error == EBUSY) return in_use(path, open_shared().get());
-  if (error != 0) return fail(error, "cannot open {}: {}", path, std::strerror(error));
-  return file;
+    const FileDescriptor shared(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+    if (!describe_users(shared.get()).empty() || !release.wait()) return in_use(path, shared.get());
+  }
 }
 
 /// The loop device of an unmounted volume detaches itself at its last close. A system call in flight delays that.
@@ -138,23 +137,18 @@ bool may_detach_soon(const std::string& loop_device, Duration waited) {
 
 Result<> lock_file(const std::string& path, int descriptor, StorageOptions options) {
   const bool shared = options.read_only || options.shared_file;
-  int error = 0;
-  wait_for_release([&](Duration) {
-    error = flock(descriptor, (shared ? LOCK_SH : LOCK_EX) | LOCK_NB) == 0 ? 0 : errno;
+  for (const ReleasePoll release; flock(descriptor, (shared ? LOCK_SH : LOCK_EX) | LOCK_NB) != 0;) {
+    if (errno != EWOULDBLOCK) return fail(errno, "cannot lock {}: {}", path, std::strerror(errno));
     // A killed process keeps its locks until its last I/O has completed.
-    return error == EWOULDBLOCK && is_locked_by_nobody_alive(descriptor);
-  });
-  if (error == EWOULDBLOCK) return in_use(path, descriptor);
-  if (error != 0) return fail(error, "cannot lock {}: {}", path, std::strerror(error));
-  // A claim on an image is the loop device of this process's own mount.
-  if (shared || options.claimed) return {};
-  std::string loop_device;
-  wait_for_release([&](Duration waited) {
-    loop_device = find_loop_device(descriptor);
-    return !loop_device.empty() && may_detach_soon(loop_device, waited);
-  });
-  if (loop_device.empty()) return {};
-  return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
+    if (!is_locked_by_nobody_alive(descriptor) || !release.wait()) return in_use(path, descriptor);
+  }
+  for (const ReleasePoll release; !shared && !options.claimed;) {
+    const std::string loop_device = find_loop_device(descriptor);
+    if (loop_device.empty()) break;
+    if (!may_detach_soon(loop_device, release.waited()) || !release.wait())
+      return fail(EBUSY, "{} is in use: attached to {}; use that device, or detach it", path, loop_device);
+  }
+  return {};
 }
 
 /// Whether single sectors can be transferred directly: some filesystems take O_DIRECT at open and refuse small
