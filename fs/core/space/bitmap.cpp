@@ -34,6 +34,19 @@ std::uint32_t first_block(std::uint64_t low_bits) {
   return static_cast<std::uint32_t>(std::countr_zero(low_bits)) / 2;
 }
 
+/// The first block of [from, end) whose lower bit is set in match(word index), or `end`.
+template <class Match>
+std::uint32_t first_match(std::uint32_t from, std::uint32_t end, Match match) {
+  if (from >= end) return end;
+  std::uint64_t wanted = pair_mask(from % kBlocksPerWord, kBlocksPerWord);
+  for (std::uint32_t word = from / kBlocksPerWord; word * kBlocksPerWord < end; ++word) {
+    if (const std::uint64_t found = match(word) & wanted)
+      return std::min(end, word * kBlocksPerWord + first_block(found));
+    wanted = ~std::uint64_t{0};
+  }
+  return end;
+}
+
 /// Calls change(word index, mask of pairs) for the words that [first, first + count) touches.
 template <class Change>
 void for_masked_words(std::uint32_t first, std::uint32_t count, Change change) {
@@ -107,15 +120,7 @@ StateCounts BitmapView::counts() const {
 
 std::uint32_t BitmapView::find(ondisk::BlockState state, std::uint32_t from) const {
   const std::uint64_t pattern = pattern_of(state);
-  const std::uint32_t end = blocks();
-  if (from >= end) return end;
-  std::uint64_t wanted = pair_mask(from % kBlocksPerWord, kBlocksPerWord);
-  for (std::uint32_t word = from / kBlocksPerWord; word * kBlocksPerWord < end; ++word) {
-    if (const std::uint64_t found = matches(load(word), pattern) & wanted)
-      return std::min(end, word * kBlocksPerWord + first_block(found));
-    wanted = ~std::uint64_t{0};
-  }
-  return end;
+  return first_match(from, blocks(), [&](std::uint32_t word) { return matches(load(word), pattern); });
 }
 
 bool BitmapView::all_in(ondisk::BlockState state, std::uint32_t first, std::uint32_t count) const {
@@ -128,27 +133,12 @@ bool BitmapView::all_in(ondisk::BlockState state, std::uint32_t first, std::uint
 }
 
 std::uint32_t BitmapView::find_free(std::uint32_t from, const HeldBlocks& held) const {
-  const std::uint32_t end = blocks();
-  if (from >= end) return end;
-  std::uint64_t wanted = pair_mask(from % kBlocksPerWord, kBlocksPerWord);
-  for (std::uint32_t word = from / kBlocksPerWord; word * kBlocksPerWord < end; ++word) {
-    if (const std::uint64_t found = free_blocks(word, held) & wanted)
-      return std::min(end, word * kBlocksPerWord + first_block(found));
-    wanted = ~std::uint64_t{0};
-  }
-  return end;
+  return first_match(from, blocks(), [&](std::uint32_t word) { return free_blocks(word, held); });
 }
 
 std::uint32_t BitmapView::find_taken(std::uint32_t from, std::uint32_t end, const HeldBlocks& held) const {
   CHECK_INVARIANT(end <= blocks());
-  if (from >= end) return end;
-  std::uint64_t wanted = pair_mask(from % kBlocksPerWord, kBlocksPerWord);
-  for (std::uint32_t word = from / kBlocksPerWord; word * kBlocksPerWord < end; ++word) {
-    if (const std::uint64_t found = ~free_blocks(word, held) & kLowBits & wanted)
-      return std::min(end, word * kBlocksPerWord + first_block(found));
-    wanted = ~std::uint64_t{0};
-  }
-  return end;
+  return first_match(from, end, [&](std::uint32_t word) { return ~free_blocks(word, held) & kLowBits; });
 }
 
 BlockRun BitmapView::find_run(std::uint32_t from, std::uint32_t end, std::uint32_t wanted,
