@@ -82,6 +82,7 @@ void FuseConnection::disconnect() {
   context_.locks.end();
   context_.control.stop();
   context_.caches.cut_off();
+  context_.caches.context().spawn(context_.caches.close_descriptors());
   if (!agreed_) agreed_ = fail(ENOTCONN, "the kernel ended the mount before it was ready");
   changed_.notify_all();
 }
@@ -289,7 +290,7 @@ std::string FuseConnection::obstacle_to_handover() {
   if (!slots_.is_idle() || !stand_in_sync_.is_idle()) return "requests are still running";
   // If exec(2) closed the last reference to the superblock, it would wait for a reply to DESTROY.
   if (context_.caches.is_idle() && !std::exchange(released_for_pause_, true))
-    context_.caches.context().spawn(context_.control.release_mount(KernelControl::kAllNodes));
+    context_.caches.context().spawn(context_.caches.close_descriptors());
   return context_.caches.is_idle() ? "" : "the kernel's caches are being invalidated";
 }
 

@@ -44,7 +44,6 @@ Task<void> QueueMarkers::send() {
   last_sent_ = std::max<std::uint64_t>(last_sent_ + 1, now.count());
   // After a failure a free slot is the only proof.
   static_cast<void>(co_await context_.control.read_ahead({.node = kNode}, last_sent_ * context_.control.page_bytes()));
-  co_await context_.control.release_mount(kNode);
 }
 
 /// Other processes can name the file too: by a forged file handle, or as an on-access scanner.

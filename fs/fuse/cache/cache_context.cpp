@@ -33,7 +33,6 @@ Task<void> CacheContext::pass_directory_lock(BlockNo directory) {
     if (passed || is_final(passed.error())) break;
     co_await executor.sleep_for(kBetweenRetries);
   }
-  co_await control.release_mount(FUSE_ROOT_ID);
 }
 
 }  // namespace corral

@@ -40,11 +40,6 @@ CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<Kno
       size_(*this, context.executor),
       patience_(kFirstPatience) {}
 
-CachedFile::~CachedFile() {
-  // KernelCaches::detach() and KernelControl::stop() release it otherwise.
-  if (used_mount_ && !context_.cut_off) context_.spawn(context_.control.release_mount(node()));
-}
-
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
   CHECK_INVARIANT(direct || step < 0 || !handles_.parallel);
   const std::uint32_t access = flags & O_ACCMODE;
@@ -66,10 +61,9 @@ bool CachedFile::allow_parallel_writes(std::uint32_t flags) {
   const KernelControl& control = context_.control;
   if (!context_.has_parallel_writes || !control.reaches_mount() || !control.counts_pages()) return false;
   const bool uses_pages = handles_.buffered_reading != 0 || handles_.buffered_writing != 0;
-  if (uses_pages || !cached_opens_.expired()) return false;
+  if (uses_pages || descriptors_.may_open_cached()) return false;
   handles_.parallel = true;
-  // The server's own cached handle would keep the writes serial (fuse_dio_wr_exclusive_lock()).
-  if (used_mount_) context_.spawn(context_.control.release_mount(node()));
+  descriptors_.close_for_parallel_writes();
   return true;
 }
 
@@ -87,50 +81,12 @@ bool CachedFile::can_dirty(std::uint32_t flags, bool direct) const {
 }
 
 Task<void> CachedFile::keep_alive(std::shared_ptr<CachedFile> file, Task<void> task) {
-  {
-    // Work on an inode that the kernel has forgotten, or of a lost incarnation, can only reach the kernel.
-    const CacheContext& context = file->context_;
-    Result<InodeHold> held = fail(ESTALE);
-    if (!context.cut_off && context.filesystem != nullptr) held = context.filesystem->inodes().hold(file->inode_);
-    Task<void> work = std::move(task);  // its frame must go before the file
-    co_await work;
-  }
-  co_await file->release_mount_if_closing();
-}
-
-namespace {
-/// `holds` does not expire while a result exists.
-std::shared_ptr<void> share_hold(std::weak_ptr<void>& holds) {
-  std::shared_ptr<void> hold = holds.lock();
-  if (!hold) holds = hold = std::make_shared<char>();
-  return hold;
-}
-}  // namespace
-
-KernelControl::Target CachedFile::target() {
-  used_mount_ = true;
-  return context_.target(inode_);
-}
-
-CachedFile::TargetToOpen CachedFile::target_to_open() {
-  TargetToOpen result{target(), share_hold(any_opens_), nullptr};
-  result.direct = handles_.parallel;
-  if (!result.direct) result.cached_open = share_hold(cached_opens_);
-  return result;
-}
-
-/// The open needs a GETATTR. Without a valid lease that would delay the invalidation of stale pages.
-bool CachedFile::may_need_open() const {
-  return handles_.all != 0 && (known_->cached_end != 0 || known_->former_end != 0) && !context_.cut_off &&
-         context_.control.reaches_mount() && context_.filesystem != nullptr &&
-         context_.filesystem->glocks().lock_space().certain();
-}
-
-Task<std::shared_ptr<void>> CachedFile::open_ahead() {
-  std::shared_ptr<void> hold = share_hold(opened_ahead_);
-  const TargetToOpen own = target_to_open();
-  co_await context_.control.open_ahead(own);
-  co_return hold;
+  // Work on an inode that the kernel has forgotten, or of a lost incarnation, can only reach the kernel.
+  const CacheContext& context = file->context_;
+  Result<InodeHold> held = fail(ESTALE);
+  if (!context.cut_off && context.filesystem != nullptr) held = context.filesystem->inodes().hold(file->inode_);
+  Task<void> work = std::move(task);  // its frame must go before the file
+  co_await work;
 }
 
 Task<bool> CachedFile::should_retry(Error error) {
@@ -141,26 +97,6 @@ Task<bool> CachedFile::should_retry(Error error) {
         error.describe());
   co_await context_.executor.sleep_for(CacheContext::kBetweenRetries);
   co_return true;
-}
-
-void CachedFile::note_flush() {
-  ++flushes_;
-  last_flush_ = context_.executor.now();
-}
-
-/// A FLUSH that no RELEASE follows was for a duplicate, as after a fork. The descriptor that remains has a FLUSH of its
-/// own. Where a close may send no FLUSH, any reply may be the last one before an unmount.
-bool CachedFile::must_release_mount() const {
-  constexpr Duration kLongestClose = std::chrono::seconds(1);
-  if (!used_mount_ || !opened_ahead_.expired()) return false;
-  if (!context_.sees_every_close) return true;
-  return handles_.all == 0 || (flushes_ >= handles_.all && context_.executor.now() < last_flush_ + kLongestClose);
-}
-
-Task<void> CachedFile::release_mount_if_closing() {
-  if (!must_release_mount()) co_return;
-  used_mount_ = !any_opens_.expired();
-  co_await context_.control.release_mount(node());
 }
 
 /// A mapping dirties a page without a request, so pages that could be dirtied exclude every other node's. Pages beside
@@ -365,9 +301,10 @@ Task<bool> CachedFile::write_back_for_reader() {
 Task<Result<>> CachedFile::write_back_own_stores() {
   if (handles_.dirtying == 0 || known_->cached_end == 0) co_return Result<>{};
   if (!context_.control.reaches_mount()) co_return fail(EOPNOTSUPP);
+  const OwnDescriptors::Hold hold = descriptors_.hold();
   // Write-back zeroes the page at the EOF from i_size on (iomap_writeback_handle_eof()), and with it the bytes of a
   // buffered write that has yet to raise i_size. Without such a page the reader need not wait for a stalled write.
-  CO_TRY(const KernelControl::Seen seen, co_await context_.control.peek(target()));
+  CO_TRY(const KernelControl::Seen seen, co_await peek());
   const ByteRange eof_page = context_.pages_of(seen.size, 1);
   // A page that is not cached yet is left out, because it could be filled, dirtied and written to before the call runs.
   const bool covers_eof_page = seen.size != eof_page.begin && pages_.may_be_cached(eof_page);
@@ -497,8 +434,6 @@ Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   if (must_drop && handles_.dirtying != 0) brake_.note_lost_pages(context_.executor.now());
   // Serving repeats the demotion, so a busy file needs a longer round each time.
   patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
-  pin = {};
-  if (must_release_mount()) spawn(release_mount_if_closing());
 }
 
 bool CachedFile::may_have_unsent_writes() const {

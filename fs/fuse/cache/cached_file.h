@@ -12,6 +12,7 @@
 
 #include "fs/fuse/cache/cache_context.h"
 #include "fs/fuse/cache/inode_lock.h"
+#include "fs/fuse/cache/own_descriptors.h"
 #include "fs/fuse/cache/page_cache.h"
 #include "fs/fuse/cache/readahead_brake.h"
 #include "fs/fuse/cache/remote_lowerings.h"
@@ -28,7 +29,6 @@ inline Permissions permissions_of(const Attributes& attributes) {
 class CachedFile : public std::enable_shared_from_this<CachedFile> {
  public:
   CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known);
-  ~CachedFile();
   CachedFile(const CachedFile&) = delete;
   CachedFile& operator=(const CachedFile&) = delete;
 
@@ -36,6 +36,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   BlockNo inode() const { return inode_; }
   std::uint64_t node() const { return context_.numbers.to_node(inode_); }
   KnownToKernel& known() const { return *known_; }
+  OwnDescriptors& descriptors() { return descriptors_; }
   InodeLock& lock() { return lock_; }
   PageCache& pages() { return pages_; }
   SizeSync& size() { return size_; }
@@ -48,7 +49,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   ///
   /// The open of a cached handle waits for the parallel writes in flight (fuse_file_cached_io_open()). If the server
   /// made such an open, those writes could be waiting for it. So from the first such handle until the last writer's
-  /// close, the server opens the file only directly (target_to_open()). That cannot show what cached readers and
+  /// close, the server opens the file only directly (own_descriptors.h). That cannot show what cached readers and
   /// writers do with their pages, so the file has no cached handle meanwhile: HandleCounts::parallel makes new handles
   /// direct.
   bool allow_parallel_writes(std::uint32_t flags);
@@ -101,28 +102,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   /// Drops all pages, safely beside buffered writes.
   Task<void> drop_pages(InodeLock::Wanted wanted = InodeLock::Wanted::for_eviction);
 
-  /// For a system call of KernelControl.
-  KernelControl::Target target();
-  /// For the calls of KernelControl that open the file. Parallel writes do not begin while a cached open may follow.
-  /// Any use of this object may open the file again after a release, so no release is final while it exists.
-  struct TargetToOpen : KernelControl::Target {
-    std::shared_ptr<void> any_open;
-    std::shared_ptr<void> cached_open;
-  };
-  TargetToOpen target_to_open();
-  /// Whether an operation must call open_ahead() before it takes a pin or the mutex of i_size.
-  bool may_need_open() const;
-  /// No release closes the file for as long as the result exists.
-  Task<std::shared_ptr<void>> open_ahead();
-  /// After such a call has failed. Returns false if the kernel's inode is gone, or true after a pause.
+  /// See KernelControl::peek().
+  Task<Result<KernelControl::Seen>> peek() { co_return co_await context_.control.peek(descriptors_.target()); }
+  /// After a system call of KernelControl has failed. Returns false if the kernel's inode is gone, or true after a
+  /// pause.
   Task<bool> should_retry(Error error);
-  /// A FLUSH has arrived. If each handle has had one, the application may unmount before the last RELEASE is read.
-  void note_flush();
-  void note_release() { flushes_ -= flushes_ != 0 ? 1 : 0; }
-  /// A request shows that a handle is still in use.
-  void note_use() { flushes_ = 0; }
-  bool must_release_mount() const;
-  Task<void> release_mount_if_closing();
   /// Runs background work that keeps this object alive, and the inode from being freed.
   void spawn(Task<void> task) { context_.spawn(keep_alive(shared_from_this(), std::move(task))); }
 
@@ -152,6 +136,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   const BlockNo inode_;
   std::shared_ptr<KnownToKernel> known_;
   HandleCounts handles_;
+  OwnDescriptors descriptors_{*this};
   InodeLock lock_;
   PageCache pages_;
   DirectWriters direct_writers_;
@@ -165,12 +150,6 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   std::uint64_t harmless_gaps_ = 0;     ///< so many RequestGaps have left no page here
   NodeSet last_writer_ = 0;
   Duration patience_;
-  std::uint32_t flushes_ = 0;  ///< since the last use, and without a RELEASE
-  Time last_flush_{};
-  std::weak_ptr<void> opened_ahead_;
-  std::weak_ptr<void> any_opens_;     ///< see TargetToOpen
-  std::weak_ptr<void> cached_opens_;  ///< see TargetToOpen
-  bool used_mount_ = false;
   bool failure_logged_ = false;
   bool padding_logged_ = false;
 };

@@ -140,7 +140,6 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
   // A direct write drops its pages only after it has raised i_size (fuse_direct_write_iter() in Linux 7.3).
   std::optional<ByteRange> unasked =
       guarded ? std::nullopt : file_->pages().unasked(file_->known().size.expected(), end);
-  bool has_released = false;
   for (SizeSync& size = file_->size();;) {
     if (holder_) grown_elsewhere_ |= size.take_deferred_growth();
     if (new_size_ || prepared_ != 0 || (holder_ && grown_elsewhere_))
@@ -153,8 +152,8 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
       co_await file_->pages().outwait_padding_readers();
     else if (const std::optional<ByteRange> range = std::exchange(unasked, std::nullopt))
       co_await file_->pages().drop_unasked(*range, false);
-    else if (file_->must_release_mount() && !std::exchange(has_released, true))
-      co_await file_->release_mount_if_closing();
+    else if (descriptors_ && descriptors_->are_open())
+      co_await file_->descriptors().end_before_reply(std::move(descriptors_));
     else
       break;
   }
@@ -174,7 +173,7 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
   // The mutex's holder may wait for a READ, and that READ for the data glock.
   data_.release();
   co_await file_->size().outwait_overtaking();
-  if (file_->must_release_mount()) co_await file_->release_mount_if_closing();
+  co_await file_->descriptors().end_before_reply(std::move(descriptors_));
   KernelSize& kernel = file_->known().size;
   for (;;) {
     co_await file_->lock().wait_until_unpinned(*holder_);
@@ -203,7 +202,6 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
 FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
     : FileChange(std::move(the_file), std::nullopt), what_(what) {
   const CacheContext& context = file().context();
-  file().note_use();
   if (context.tracks_files) former_eof_ = file().known().size.expected();
   ++file().handles().pending_writes;
   span_.range = context.pages_of(what.offset, what.bytes);

@@ -53,6 +53,7 @@ class FileChange {
   Task<void> undo_preparation();
 
   std::shared_ptr<CachedFile> file_;
+  OwnDescriptors::Hold descriptors_ = file_->descriptors().hold();
   std::shared_ptr<InodeLock::Holder> holder_;
   GlockHolder data_;
   std::uint32_t revocations_ = 0;  ///< when the data glock was taken

@@ -72,8 +72,7 @@ bool InodeLock::suits(const Holder& holder, Wanted wanted) const {
 
 Task<InodeLock::Pin> InodeLock::pin(Wanted wanted) {
   const CacheContext& context = file_.context();
-  std::shared_ptr<void> opened;
-  if (file_.may_need_open()) opened = co_await file_.open_ahead();
+  OwnDescriptors::Hold opened = co_await file_.descriptors().open_ahead();
   const std::uint32_t impossible_before = impossible_;
   const auto is_held = [this, wanted] { return holder_ && suits(*holder_, wanted); };
   ++waiting_;
@@ -87,7 +86,7 @@ Task<InodeLock::Pin> InodeLock::pin(Wanted wanted) {
 
 Task<void> InodeLock::cause_barrier() {
   co_await file_.context().executor.yield();  // pin() has yet to wait
-  const Result<> passed = co_await file_.context().control.lock_inode(file_.target());
+  const Result<> passed = co_await file_.context().control.lock_inode(file_.descriptors().target());
   if (!passed && !co_await file_.should_retry(passed.error())) {
     ++impossible_;
     continuation_.reset();

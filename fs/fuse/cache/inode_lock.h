@@ -12,10 +12,9 @@
 #include <vector>
 
 #include "base/async/sync.h"
+#include "fs/fuse/cache/own_descriptors.h"
 
 namespace corral {
-
-class CachedFile;
 
 class InodeLock {
  public:
@@ -45,8 +44,7 @@ class InodeLock {
   class Pin {
    public:
     Pin() = default;
-    /// `opened` is from CachedFile::open_ahead().
-    Pin(InodeLock& lock, std::shared_ptr<Holder> holder, std::shared_ptr<void> opened = nullptr)
+    Pin(InodeLock& lock, std::shared_ptr<Holder> holder, OwnDescriptors::Hold opened = nullptr)
         : lock_(&lock), holder_(std::move(holder)), opened_(std::move(opened)) {
       ++holder_->pins;
     }
@@ -66,7 +64,7 @@ class InodeLock {
    private:
     InodeLock* lock_ = nullptr;
     std::shared_ptr<Holder> holder_;
-    std::shared_ptr<void> opened_;
+    OwnDescriptors::Hold opened_;
   };
 
   InodeLock(CachedFile& file, Executor& executor) : file_(file), changed_(executor) {}

@@ -21,7 +21,6 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
   co_await turns.acquire();
   co_await file->drop_pages();
   turns.release();
-  co_await file->release_mount_if_closing();
 }
 }  // namespace
 
@@ -73,10 +72,16 @@ Task<void> KernelCaches::stop() {
   co_await context_.join_work();
 }
 
+Task<void> KernelCaches::close_descriptors() {
+  for (const auto& [inode, file] : open_)
+    file->descriptors().close();
+  co_await context_.control.await_closes();
+}
+
 Task<void> KernelCaches::detach() {
   co_await stop();
   // No close(2) will do that for the files of this incarnation.
-  co_await context_.control.release_mount(KernelControl::kAllNodes);
+  co_await close_descriptors();
   for (const auto& [inode, file] : std::exchange(open_, {})) {
     file->handles() = {};
     file->note_inode_glock_demoted();
@@ -90,7 +95,6 @@ void KernelCaches::attach(Filesystem& filesystem) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.glocks().clustered() == context_.shared);
   context_.filesystem = &filesystem;
   context_.cut_off = false;
-  context_.spawn(context_.control.release_mount(KernelControl::kAllNodes));
   demotions_ = 0;  // those of a lost incarnation were destroyed with it
   listen(true);
 }
@@ -167,13 +171,13 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
       context_.channel.invalidate_attributes(context_.numbers.to_node(inode));
     }
   }
-  added->note_use();
+  added->descriptors().note_open();
   return added;
 }
 
 void KernelCaches::remove_handle(CachedFile& file) {
-  file.note_release();
   if (--file.handles().all != 0) return;
+  file.descriptors().close();
   // A system call holds its file open, so every write has raised i_size by now.
   KernelSize& size = file.known().size;
   if (size.reply() == KernelSize::Reply::none && file.lock().holder() == nullptr) size.lock_was_taken(false);
@@ -263,9 +267,7 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   const WaitScope waiting(WaitKind::locks);
   const std::shared_ptr<CachedFile> stale = file(attributes.inode);
   if (stale->size().has_missed_notices()) {
-    const Result<> caught_up = co_await stale->size().catch_up();
-    co_await stale->release_mount_if_closing();
-    CO_TRY_VOID(caught_up);
+    CO_TRY_VOID(co_await stale->descriptors().during(stale->size().catch_up()));
     CO_TRY(attributes, co_await stale->attributes());
   }
   while (links_.is_correcting(attributes.inode)) {
@@ -284,10 +286,7 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   while (settles && size.is_settling() && co_await size.changed().wait_until(give_up)) {
   }
   // The kernel discards this reply if i_size was changed since it sent the request.
-  if (permissions_of(attributes) != stale->known().permissions) {
-    co_await size.refresh_attributes();
-    co_await stale->release_mount_if_closing();
-  }
+  if (permissions_of(attributes) != stale->known().permissions) co_await size.refresh_attributes();
   // tell() invalidates the attributes. Steady callers would make the kernel discard every reply that lowers i_size.
   for (;;) {
     CO_TRY(attributes, co_await stale->attributes());

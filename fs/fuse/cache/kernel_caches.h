@@ -50,6 +50,8 @@ class KernelCaches final : public PeerListener {
   void cut_off();
   /// After cut_off(). Returns when no background work uses the filesystem.
   Task<void> stop();
+  /// Closes what the open files keep open on the server's own mount.
+  Task<void> close_descriptors();
   /// stop(), before another incarnation. No file counts as open afterwards.
   Task<void> detach();
   void attach(Filesystem& filesystem);

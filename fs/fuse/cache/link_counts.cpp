@@ -31,7 +31,6 @@ Task<void> LinkCounts::removed(std::shared_ptr<CachedFile> file, std::uint32_t n
   co_await file->size().refresh_attributes(2);
   correcting_.erase(entry);
   corrected_.notify_all();
-  co_await file->release_mount_if_closing();
 }
 
 void LinkCounts::heard_from(std::uint32_t thread) {

@@ -235,7 +235,7 @@ Task<void> PageCache::look_at_locked_page(const Span& gate, InodeLock::Holder& h
   // An eviction would wait for the reply that it withholds, so the page is dropped after that reply. Another node
   // could not rely on this, which is why a cluster mount has no buffered writers on such a kernel.
   if (holder.locks_eof_page) co_return drop_lost_stores(page);
-  const CachedFile::TargetToOpen own = file_.target_to_open();
+  const OwnDescriptors::Target own = file_.descriptors().target_to_open();
   Result<bool> is_unlocked = co_await file_.context().control.is_uptodate(own, page.begin);
   if (!is_unlocked && !file_.context().is_final(is_unlocked.error())) is_unlocked = co_await try_locked_page(page);
   if (is_unlocked.value_or(false)) holder.locked_page.reset();
@@ -271,7 +271,7 @@ Task<void> PageCache::let_readers_leave_eof_page(const Span& gate, const InodeLo
       file_.handles().buffered_reading == 0 || held_by_writer || !context.control.reaches_mount())
     co_return;
   const Time limit = context.executor.now() + (eof_page_stays_in_use_ ? std::chrono::milliseconds(2) : kLongestReader);
-  const CachedFile::TargetToOpen own = file_.target_to_open();
+  const OwnDescriptors::Target own = file_.descriptors().target_to_open();
   CHECK_INVARIANT(!own.direct);
   const bool are_applied = co_await outwait_unapplied(own, page, limit);
   for (Duration pause = std::chrono::microseconds(100); !context.cut_off; pause += pause / 2) {
@@ -310,6 +310,7 @@ Task<void> PageCache::outwait_padding_readers() {
 }
 
 Task<void> PageCache::evict(Span& gate, const InodeLock::Pin& pin) {
+  const OwnDescriptors::Hold hold = file_.descriptors().hold();
   ++evictions_;
   gate.evicts = true;
   if (pin.holder() != nullptr && pin.holder()->locked_page) co_await look_at_locked_page(gate, *pin.holder());
@@ -452,10 +453,9 @@ Task<void> PageCache::run_dropping(Dropping what, std::shared_ptr<Completion<boo
   CacheContext& context = file_.context();
   Result<PagesLeft> left = fail(EBUSY);
   bool are_applied = true;
-  CachedFile::TargetToOpen own = file_.target_to_open();
   // No parallel write is in flight under the exclusive inode lock, so a cached open cannot wait for one. If the caller
   // gives up and releases the lock, nothing waits for the open any more.
-  const bool keeps_writes_serial = what.has_inode_lock && std::exchange(own.direct, false);
+  const OwnDescriptors::Target own = file_.descriptors().target_to_open(what.has_inode_lock);
   if (what.passes_replies) are_applied = co_await outwait_unapplied(own, what.range, what.retries_until);
   if (are_applied) left = co_await drop_once(own, what.range);
   for (Duration pause = std::chrono::microseconds(500);
@@ -466,10 +466,9 @@ Task<void> PageCache::run_dropping(Dropping what, std::shared_ptr<Completion<boo
   }
   bool is_empty = left == PagesLeft::none;
   if (is_empty && what.passes_copies)
-    is_empty = (co_await context.control.pass_copies(file_.target(), what.range.end)).has_value();
+    is_empty = (co_await context.control.pass_copies(own, what.range.end)).has_value();
   emptied->set(is_empty);
   changed_.notify_all();
-  if (keeps_writes_serial) co_await context.control.release_mount(file_.node());
 }
 
 /// Runs a step that may wait for the lock of a page. Returns how long the gate was open for that page's READ.
@@ -494,7 +493,7 @@ Task<void> PageCache::invalidate(const Span& gate, std::vector<ByteRange> ranges
 
 Task<Result<>> PageCache::write_back(std::uint64_t end) {
   if (end == 0) co_return Result<>{};
-  const CachedFile::TargetToOpen own = file_.target_to_open();
+  const OwnDescriptors::Target own = file_.descriptors().target_to_open();
   const Result<> written = co_await file_.context().control.write_back(own, end);
   co_await wait_for_copies(false);
   co_return written;

@@ -112,7 +112,7 @@ Task<void> SizeSync::follow_truncate(std::uint64_t size) {
     const bool is_setting =
         kernel.is_changing() ? kernel.high() == size : kernel.reply_sets_size() && kernel.expected() == size;
     if (is_setting && (file_.pages().has_waiting_fills() || file_.handles().pending_writes != 0)) {
-      const auto seen = co_await context.control.peek(file_.target());
+      const auto seen = co_await file_.peek();
       if (seen && seen->size == size) break;
     }
     // The call for an earlier size may wait for a READ's page. So may a write that holds the lock and has sent no
@@ -203,8 +203,8 @@ Task<Result<>> SizeSync::settle(Goal goal, Hint hint, InodeLock::Pin pin) {
   const KernelSize& kernel = file_.known().size;
   co_await outwait_creation();
   const bool is_holder = pin.holder() != nullptr;
-  std::shared_ptr<void> opened;
-  if (!is_holder && file_.may_need_open()) opened = co_await file_.open_ahead();
+  OwnDescriptors::Hold hold = file_.descriptors().hold();
+  if (!is_holder) hold = co_await file_.descriptors().open_ahead();
   // An empty pin that pin() has returned shows that the lock can have no holder.
   for (bool pinned = is_holder; !context.cut_off;) {
     // The size may take until the cluster has quorum again. A process that waits for the inode lock cannot be killed.
@@ -257,7 +257,7 @@ Task<Result<>> SizeSync::catch_up() {
     const Mutex::Guard guard = co_await mutex_.lock();
     if (!missed_notices_ || !kernel.is_lost()) co_return Result<>{};
     CO_TRY(const std::uint64_t size, co_await target_size({}));
-    const auto seen = co_await file_.context().control.peek(file_.target());
+    const auto seen = co_await file_.peek();
     if (!seen) {
       if (co_await file_.should_retry(seen.error())) continue;
       co_return Result<>{};
@@ -287,7 +287,6 @@ Task<void> SizeSync::settle_and_signal() {
   while (std::exchange(settle_again_, false)) {
     // A failure means that the node has lost its locks, or that the file is gone.
     static_cast<void>(co_await settle(Goal::exact));
-    co_await file_.release_mount_if_closing();
   }
   settling_ = false;
   changed_.notify_all();
@@ -300,7 +299,7 @@ Task<void> SizeSync::read_back() {
   KernelSize& kernel = file_.known().size;
   if (!context.control.reaches_mount()) co_return;
   for (Duration interval = kFirstPoll;; interval = next_poll(interval)) {
-    const auto seen = co_await context.control.peek(file_.target());
+    const auto seen = co_await file_.peek();
     if (seen) kernel.saw(seen->size);
     if (!seen || !kernel.reply_lowers() || context.cut_off) break;
     co_await context.executor.sleep_for(interval);
@@ -311,10 +310,9 @@ Task<void> SizeSync::read_back() {
 /// It runs outside the mutex, whose holder may be waiting for the READ that calls this.
 Task<std::optional<std::uint64_t>> SizeSync::look() {
   const std::uint32_t holders = file_.lock().holders_seen();
-  const auto seen = co_await file_.context().control.peek(file_.target());
+  const auto seen = co_await file_.descriptors().during(file_.peek());
   KernelSize& kernel = file_.known().size;
   if (seen && !kernel.is_changing() && holders == file_.lock().holders_seen()) kernel.saw(seen->size);
-  if (file_.must_release_mount()) co_await file_.release_mount_if_closing();
   co_return seen ? std::optional(seen->size) : std::nullopt;
 }
 
@@ -370,7 +368,7 @@ Task<void> SizeSync::poll_until(std::uint64_t size, Event& returned) {
   CacheContext& context = file_.context();
   for (Duration interval = kFirstPoll; !co_await returned.wait_until(context.executor.now() + interval);
        interval = next_poll(interval)) {
-    const auto seen = co_await context.control.peek(file_.target());
+    const auto seen = co_await file_.peek();
     if (context.cut_off || (seen && seen->size == size)) co_return;
   }
 }
@@ -378,6 +376,7 @@ Task<void> SizeSync::poll_until(std::uint64_t size, Event& returned) {
 Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   CacheContext& context = file_.context();
   KernelSize& kernel = file_.known().size;
+  const OwnDescriptors::Hold hold = file_.descriptors().hold();
   const bool may_be_raised = kernel.high() >= size;
   kernel.prepare_raise(size);
   // The kernel zeroes the last page past i_size at various times. Those zeros must not come into view.
@@ -395,7 +394,7 @@ Task<void> SizeSync::raise(std::uint64_t size, const InodeLock::Pin& pin) {
   // A peek proves that it has run: no reply in flight reaches this size, and further replies are withheld.
   Result<KernelControl::Seen> seen = KernelControl::Seen{};
   const bool can_poll = context.control.reaches_mount();
-  if (can_poll && may_be_raised) seen = co_await context.control.peek(file_.target());
+  if (can_poll && may_be_raised) seen = co_await file_.peek();
   if (!can_poll) {
     co_await store(size, returned);
   } else if (!seen || seen->size < size) {
@@ -414,7 +413,7 @@ Task<void> SizeSync::store(std::uint64_t size, std::shared_ptr<Event> returned) 
 }
 
 Task<void> SizeSync::refresh(Result<>& outcome, Event& returned) {
-  outcome = co_await file_.context().control.refresh(file_.target());
+  outcome = co_await file_.context().control.refresh(file_.descriptors().target());
   returned.set();
   changed_.notify_all();
 }
@@ -465,7 +464,7 @@ Task<bool> SizeSync::lower(std::uint64_t size) {
     }
     const std::uint64_t least = std::ranges::min_element(refreshes_, {}, &Refresh::size)->size;
     if (const auto unasked = file_.pages().unasked(least, size)) co_await file_.pages().drop_unasked(*unasked, false);
-    const auto seen = refreshed ? co_await context.control.peek(file_.target()) : std::unexpected(refreshed.error());
+    const auto seen = refreshed ? co_await file_.peek() : std::unexpected(refreshed.error());
     done = seen ? seen->size == size : !co_await file_.should_retry(seen.error());
   }
   refreshes_.clear();
@@ -476,24 +475,26 @@ Task<bool> SizeSync::lower(std::uint64_t size) {
 
 Task<void> SizeSync::refresh_attributes(std::uint32_t least_nlink) {
   CacheContext& context = file_.context();
+  OwnDescriptors::Hold hold = file_.descriptors().hold();
   for (Duration interval = kFirstPoll; context.control.reaches_mount() && !CancellationToken::is_cancelled();
        interval = next_poll(interval)) {
     Mutex::Guard guard = co_await mutex_.lock();
-    if (!co_await context.control.refresh(file_.target())) break;
-    const auto seen = co_await context.control.peek(file_.target());
+    if (!co_await context.control.refresh(file_.descriptors().target())) break;
+    const auto seen = co_await file_.peek();
     if (!seen) break;
     file_.known().permissions = seen->permissions;
     if (seen->permissions == refreshed_permissions_ && seen->nlink >= std::min(least_nlink, refreshed_nlink_)) break;
     guard.release();
     co_await context.executor.sleep_for(interval);
   }
+  co_await file_.descriptors().end_before_reply(std::move(hold));
 }
 
 Task<Result<Attributes>> SizeSync::attributes_for_refresh(const LinkCounts& links) {
   std::uint64_t size = refreshes_.empty() ? 0 : refreshes_.back().size;
   if (refreshes_.empty()) {
     // If i_size changes after this look, the kernel discards the reply.
-    CO_TRY(const KernelControl::Seen seen, co_await file_.context().control.peek(file_.target()));
+    CO_TRY(const KernelControl::Seen seen, co_await file_.peek());
     size = seen.size;
   }
   CO_TRY(Attributes attributes, co_await file_.attributes());

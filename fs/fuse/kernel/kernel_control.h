@@ -10,6 +10,7 @@
 #include <chrono>
 #include <climits>
 #include <cstdint>
+#include <memory>
 #include <string>
 #include <vector>
 
@@ -65,6 +66,10 @@ class KernelControl {
   virtual bool reaches_mount() const = 0;
   /// Whether drop_unused() works with Target::direct, which needs cachestat(2).
   virtual bool counts_pages() const { return false; }
+  /// What a call leaves open for the next one: the root, and perhaps the file. The destructor starts their close.
+  struct Descriptors {
+    virtual ~Descriptors() = default;
+  };
   /// Each call below fails with ESTALE if the kernel has no such inode.
   struct Target {
     std::uint64_t node = 0;
@@ -73,6 +78,8 @@ class KernelControl {
     /// Mapping such a handle would drop all pages (fuse_file_mmap()). So is_uptodate() and drop_if_unused() fail with
     /// EOPNOTSUPP, and drop_unused() reports each remaining page as `in_use`, even if its READ is pending.
     bool direct = false;
+    /// Belongs to fs/fuse/cache/own_descriptors.h. If it is null, the call closes all that it opens before it returns.
+    std::unique_ptr<Descriptors>* descriptors = nullptr;
   };
   struct Seen {
     std::uint64_t size = 0;
@@ -90,7 +97,7 @@ class KernelControl {
 
   /// The calls below need the file to be open, and an open may wait for what the caller holds: IMA takes the inode lock
   /// (process_measurement()), and an on-access scanner reads the file first. So an operation calls this before it takes
-  /// a pin or a mutex. The file stays open until release_mount().
+  /// a pin or a mutex.
   virtual Task<void> open_ahead(Target /*target*/) { co_return; }
   /// They fail with this error while the open is blocked, and the caller must do without them.
   static constexpr int kBlockedOpen = ETIMEDOUT;
@@ -115,10 +122,8 @@ class KernelControl {
   /// Queues the readahead of the page at this offset, which is a background request. It waits for a free slot, but not
   /// for the reply. The kernel may skip it without an error.
   virtual Task<Result<>> read_ahead(Target /*target*/, std::uint64_t /*offset*/) { co_return fail(EOPNOTSUPP); }
-  /// The calls above keep the superblock alive for the next call, which would keep umount(2) from waiting for DESTROY.
-  /// This releases the root, and the file with this node ID.
-  virtual Task<void> release_mount(std::uint64_t node) = 0;
-  static constexpr std::uint64_t kAllNodes = 0;
+  /// Returns when the closes that ~Descriptors() has started have ended.
+  virtual Task<void> await_closes() { co_return; }
 
   /// The first of these calls makes a mount, which needs a lock that sync(2) or syncfs(2) may hold. This lets the calls
   /// that are waiting for that lock continue.

@@ -34,6 +34,8 @@ constexpr Duration kBetweenLooksAtOpen = std::chrono::milliseconds(250);
 constexpr unsigned kLooksUntilBlocked = 8;
 
 constexpr KernelControl::Target kRootTarget{.node = FUSE_ROOT_ID, .generation = 0};
+/// In place of open flags: the call gets the file that stays open between calls.
+constexpr int kKeptFile = -1;
 
 int error_of(long result) {
   return result < 0 ? errno : 0;
@@ -70,10 +72,10 @@ struct LinuxControl::Call {
 };
 
 /// The root or a regular file, opened once for many calls. Only the loop's thread refers to this object. The file is
-/// closed when it has been released and its last call has ended.
+/// closed when no Descriptors and no call refer to it.
 struct LinuxControl::KeptFile {
   KeptFile(LinuxControl& control, Target the_target)
-      : target(the_target), closer(control.closer_), changed(control.loop_.executor()) {}
+      : target(the_target), abandons(control.abandons_), closer(control.closer_), changed(control.loop_.executor()) {}
   ~KeptFile() {
     if (was_tried) closer.start([file = parked] { file->close(); });
   }
@@ -81,7 +83,14 @@ struct LinuxControl::KeptFile {
   KeptFile& operator=(const KeptFile&) = delete;
 
   enum class State : std::uint8_t { closed, opening, open };
+  void end_open(int with_error) {
+    error = with_error;
+    state = error == 0 ? State::open : State::closed;
+    changed.notify_all();
+  }
+
   const Target target;
+  const std::uint64_t abandons;
   HelperThreads& closer;
   const std::shared_ptr<ParkedFile> parked = std::make_shared<ParkedFile>();
   /// The thread's ID while it is in the open, or else 0.
@@ -92,6 +101,14 @@ struct LinuxControl::KeptFile {
   unsigned looks_asleep = 0;
   Time next_look{};
   Signal changed;
+};
+
+struct LinuxControl::Kept final : Descriptors {
+  explicit Kept(std::set<Kept*>& all) : with_files(all) {}
+  ~Kept() override { with_files.erase(this); }
+  std::set<Kept*>& with_files;
+  KeptRef root;
+  KeptRef file;
 };
 
 LinuxControl::LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevice>& device)
@@ -157,19 +174,23 @@ Task<LinuxControl::Outcome> LinuxControl::run_until_not_refused(HelperThreads& t
   co_return Outcome{.error = ENOTCONN};
 }
 
+std::function<LinuxControl::Outcome()> LinuxControl::on_mount(std::function<Outcome(OwnMount&)> function) const {
+  return [mount = mount_, function = std::move(function)] {
+    const OwnMount::Calling calling(*mount, Origin::other_call);
+    return function(*mount);
+  };
+}
+
 void LinuxControl::abandon_system_calls() {
   ++abandons_;
   for (const auto& call : calls_)
     if (call->is_system_call) call->end({.error = ENOTCONN});
-  // The threads of abandoned opens may still park their files.
-  std::erase_if(kept_, [](const auto& kept) { return kept.second->state == KeptFile::State::opening; });
 }
 
 void LinuxControl::stop() {
   if (std::exchange(stopped_, true)) return;
   for (const auto& call : calls_)
     call->end({.error = ENOTCONN});
-  kept_.clear();
   fuse_device_.close();
 }
 
@@ -252,23 +273,14 @@ Task<void> LinuxControl::prune_together(std::vector<std::uint64_t> nodes) {
   if (unpruned_ < kMostUnpruned || !reaches_mount_) co_return;
   unpruned_ = 0;
   // An abandoned call would let a second one start beside it.
-  co_await run(
-      others_, 0,
-      [mount = mount_] {
-        const OwnMount::Calling calling(*mount, Origin::other_call);
-        const Result<> shrunk = mount->shrink();
-        return Outcome{.error = shrunk ? 0 : shrunk.error().code()};
-      },
-      false);
+  co_await run(others_, 0, on_mount([](OwnMount& mount) { return outcome_of(mount.shrink()); }), false);
 }
 
 Task<Result<>> LinuxControl::may_reach_mount(SuperblockName name) {
   CO_TRY_VOID(check_file_handles());
   const auto mount = std::make_shared<OwnMount>(std::move(name), fuse_device_);
-  const Outcome outcome = co_await run_until_not_refused(others_, 0, [mount] {
-    const Result<FileDescriptor> detached = mount->detached_mount();
-    return Outcome{.error = detached ? 0 : detached.error().code()};
-  });
+  const Outcome outcome =
+      co_await run_until_not_refused(others_, 0, [mount] { return outcome_of(mount->detached_mount()); });
   if (outcome.error != 0) co_return fail(outcome.error, "a second mount by fsopen: {}", std::strerror(outcome.error));
   co_return Result<>{};
 }
@@ -277,7 +289,6 @@ Task<Result<>> LinuxControl::reach_mount(SuperblockName name) {
   CO_TRY_VOID(reach_mount_again(std::move(name)));
   reaches_mount_ = false;
   const Result<Seen> root = co_await peek(kRootTarget);
-  co_await release_mount(kAllNodes);
   reaches_mount_ = root.has_value();
   co_return result_of(root ? 0 : root.error().code());
 }
@@ -294,16 +305,24 @@ Result<> LinuxControl::reach_mount_again(SuperblockName name) {
   return {};
 }
 
-LinuxControl::KeptRef LinuxControl::kept_file(Target target) {
-  const auto found = kept_.find(target.node);
-  if (found != kept_.end() && found->second->target.generation == target.generation &&
-      found->second->target.direct == target.direct)
-    return found->second;
-  // The root has the lowest node ID.
-  if (kept_.size() >= most_held_descriptors_) kept_.erase(std::prev(kept_.end()));
-  const KeptRef file = std::make_shared<KeptFile>(*this, target);
-  if (!stopped_ && mount_) kept_[target.node] = file;
-  return file;
+/// The thread of an abandoned open may still park its file, so a later call gets a KeptFile of its own.
+const LinuxControl::Kept& LinuxControl::keep(Target target, bool with_file) {
+  const auto renew = [this](KeptRef& file, Target wanted) {
+    if (!file || file->target.generation != wanted.generation || file->target.direct != wanted.direct ||
+        (file->state != KeptFile::State::open && file->abandons != abandons_))
+      file = std::make_shared<KeptFile>(*this, wanted);
+  };
+  if (!*target.descriptors) *target.descriptors = std::make_unique<Kept>(with_files_);
+  auto& kept = static_cast<Kept&>(**target.descriptors);
+  kept.root = root_.lock();
+  renew(kept.root, kRootTarget);
+  root_ = kept.root;
+  if (!with_file) return kept;
+  if (!kept.file && with_files_.size() >= most_held_descriptors_)
+    with_files_.extract(with_files_.begin()).value()->file = nullptr;
+  with_files_.insert(&kept);
+  renew(kept.file, target);
+  return kept;
 }
 
 /// `root` is null for the root itself. O_NONBLOCK: the open does not wait for the holder of a file lease.
@@ -312,33 +331,23 @@ Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
   file->was_tried = true;
   file->looks_asleep = 0;
   Result<std::shared_ptr<ParkedFile>> anchor = nullptr;
-  if (root)
-    anchor = co_await await_root(root);
-  else
-    opening_roots_.insert(file);
-  Outcome outcome{.error = anchor ? 0 : anchor.error().code()};
+  if (root) anchor = co_await await_root(root);
+  Outcome outcome = outcome_of(anchor);
   if (anchor) {
-    const auto open = [mount = mount_, anchor = *anchor, is_root = !root, target = file->target, parked = file->parked,
-                       opener = file->opener] {
-      const OwnMount::Calling calling(*mount, Origin::other_call);
+    const auto open = [anchor = *anchor, is_root = !root, target = file->target, parked = file->parked,
+                       opener = file->opener](OwnMount& mount) {
       const auto begin = [&opener] { *opener = static_cast<std::uint32_t>(gettid()); };
       if (!is_root) begin();
       const int flags = O_RDONLY | O_NONBLOCK | (target.direct ? O_DIRECT : 0);
-      Result<FileDescriptor> opened = is_root ? mount->open_root(begin) : mount->open(anchor.get(), target, flags);
+      Result<FileDescriptor> opened = is_root ? mount.open_root(begin) : mount.open(anchor.get(), target, flags);
       *opener = 0;
-      const auto park = [&parked](int descriptor) {
-        const Result<> done = parked->park(descriptor);
-        return Outcome{.error = done ? 0 : done.error().code()};
-      };
+      const auto park = [&parked](int descriptor) { return outcome_of(parked->park(descriptor)); };
       return call_and_close(std::move(opened), park, is_root);
     };
-    outcome = co_await run_until_not_refused(others_, file->target.node, open);
+    outcome = co_await run_until_not_refused(others_, file->target.node, on_mount(open));
   }
   // unblock_calls() may have opened the root meanwhile.
-  if (!root && opening_roots_.erase(file) == 0) co_return;
-  file->error = outcome.error;
-  file->state = outcome.error == 0 ? KeptFile::State::open : KeptFile::State::closed;
-  file->changed.notify_all();
+  if (file->state == KeptFile::State::opening) file->end_open(outcome.error);
 }
 
 /// A thread that lacks only a CPU, or a reply of this server, is not blocked. Only wchan shows a request that the
@@ -351,12 +360,11 @@ bool LinuxControl::is_asleep_elsewhere(const KeptFile& file) const {
 }
 
 Task<void> LinuxControl::keep_mount_busy() {
-  const auto call = [mount = mount_] {
-    const OwnMount::Calling calling(*mount, Origin::other_call);
-    mount->keep_busy_during_opens();
+  const auto call = [](OwnMount& mount) {
+    mount.keep_busy_during_opens();
     return Outcome{};
   };
-  co_await run(peeks_, 0, call, true);
+  co_await run(peeks_, 0, on_mount(call), true);
 }
 
 /// For an open that nobody waits for. `open` expires when that has returned.
@@ -367,7 +375,7 @@ Task<void> LinuxControl::keep_mount_busy_later(std::weak_ptr<void> open) {
 
 /// Returns an errno value. A blocked open continues, and serves the calls that come after its end.
 Task<int> LinuxControl::await_open(KeptRef file, KeptRef root) {
-  if (!mount_) co_return ENOTCONN;
+  if (!mount_ || stopped_) co_return ENOTCONN;
   // An abandoned attempt may still park its file, so it is not repeated.
   if (file->state == KeptFile::State::closed && file->error != ENOTCONN)
     opening_.spawn(open_kept_file(file, std::move(root)));
@@ -406,38 +414,41 @@ LinuxControl::Outcome LinuxControl::call_and_close(Result<FileDescriptor> file, 
   return outcome;
 }
 
-Task<LinuxControl::Outcome> LinuxControl::with_handle(HelperThreads& threads, Target target, int open_flags,
-                                                      FileCall function, KeptRef root) {
-  if (!root) root = kept_file(kRootTarget);
-  const Result<std::shared_ptr<ParkedFile>> anchor = co_await await_root(root);
-  if (!anchor) co_return Outcome{.error = anchor.error().code()};
-  const auto call = [mount = mount_, anchor = *anchor, target, open_flags, function = std::move(function)] {
-    const OwnMount::Calling calling(*mount, Origin::other_call);
-    return call_and_close(mount->open(anchor.get(), target, open_flags), function, open_flags == O_PATH);
+Task<LinuxControl::Outcome> LinuxControl::with_file(HelperThreads& threads, Target target, int open_flags,
+                                                    FileCall function) {
+  if (target.descriptors == nullptr) {
+    std::unique_ptr<Descriptors> for_this_call;
+    target.descriptors = &for_this_call;
+    const Outcome outcome = co_await with_file(threads, target, open_flags, std::move(function));
+    for_this_call.reset();
+    co_await await_closes();
+    co_return outcome;
+  }
+  const Kept& kept = keep(target, open_flags == kKeptFile);
+  // The owner may destroy `kept` during any wait.
+  const KeptRef root = kept.root;
+  const KeptRef file = open_flags == kKeptFile ? kept.file : nullptr;
+  Result<std::shared_ptr<ParkedFile>> parked = file ? file->parked : nullptr;
+  if (!file)
+    parked = co_await await_root(root);
+  else if (const int error = co_await await_open(file, root); error != 0)
+    parked = fail(error);
+  if (!parked) co_return outcome_of(parked);
+  const auto call = [parked = *parked, target, open_flags, function = std::move(function)](OwnMount& mount) {
+    return call_and_close(open_flags == kKeptFile ? parked->borrow() : mount.open(parked.get(), target, open_flags),
+                          function, open_flags == O_PATH);
   };
-  co_return co_await run_until_not_refused(threads, target.node, call);
+  co_return co_await run_until_not_refused(threads, target.node, on_mount(call));
 }
 
 Task<void> LinuxControl::open_ahead(Target target) {
-  const KeptRef file = kept_file(target);
+  const Kept& kept = keep(target, true);
   // A failure is left to the call that needs the file.
-  if (file->state != KeptFile::State::open) co_await await_open(file, kept_file(kRootTarget));
-}
-
-Task<LinuxControl::Outcome> LinuxControl::with_kept_file(Target target, FileCall function) {
-  const KeptRef file = kept_file(target);
-  if (file->state != KeptFile::State::open)
-    if (const int error = co_await await_open(file, kept_file(kRootTarget)); error != 0)
-      co_return Outcome{.error = error};
-  const auto call = [mount = mount_, parked = file->parked, function = std::move(function)] {
-    const OwnMount::Calling calling(*mount, Origin::other_call);
-    return call_and_close(parked->borrow(), function, false);
-  };
-  co_return co_await run_until_not_refused(others_, target.node, call);
+  co_await await_open(kept.file, kept.root);
 }
 
 Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
-  const Outcome outcome = co_await with_handle(peeks_, target, O_PATH, [](int file) {
+  const Outcome outcome = co_await with_file(peeks_, target, O_PATH, [](int file) {
     struct statx found{};
     const int error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found));
     return Outcome{.error = error,
@@ -448,7 +459,7 @@ Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
 }
 
 Task<Result<>> LinuxControl::refresh(Target target) {
-  const Outcome outcome = co_await with_handle(others_, target, O_PATH, [mount = mount_](int file) {
+  const Outcome outcome = co_await with_file(others_, target, O_PATH, [mount = mount_](int file) {
     const OwnMount::Calling calling(*mount, Origin::refresh);
     struct statx found{};
     return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found))};
@@ -457,25 +468,21 @@ Task<Result<>> LinuxControl::refresh(Target target) {
 }
 
 Task<Result<>> LinuxControl::lock_inode(Target target) {
-  // A release_mount() during the wait for a turn must not be undone.
-  const KeptRef root = kept_file(kRootTarget);
   const std::uint64_t abandons = abandons_;
   co_await barrier_turns_.acquire();
   const Mutex::Guard turn(&barrier_turns_);
   if (abandons != abandons_) co_return fail(ENOTCONN);
-  const Outcome outcome = co_await with_handle(
-      barriers_, target, O_PATH,
-      [mount = mount_, &call = barrier_call_](int file) {
+  const Outcome outcome =
+      co_await with_file(barriers_, target, O_PATH, [mount = mount_, &call = barrier_call_](int file) {
         const OwnMount::Calling calling(*mount, Origin::lock_inode);
         return Outcome{.error = call.make(file)};
-      },
-      root);
+      });
   co_return result_of(outcome.error == kBarrierReply ? 0 : outcome.error);
 }
 
 Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
   const auto length = static_cast<off_t>(end > std::uint64_t{INT64_MAX} ? 0 : end);
-  const Outcome outcome = co_await with_kept_file(target, [length](int file) {
+  const Outcome outcome = co_await with_file(others_, target, kKeptFile, [length](int file) {
     constexpr unsigned kAndWait = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
     return Outcome{.error = error_of(sync_file_range(file, 0, length, kAndWait))};
   });
@@ -484,10 +491,11 @@ Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
 
 Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
   if (target.direct) co_return fail(EOPNOTSUPP);
-  const Outcome outcome = co_await with_kept_file(target, [probe = probe_, offset, drop_first](int file) {
+  const auto look = [probe = probe_, offset, drop_first](int file) {
     const Result<bool> uptodate = probe->look(file, offset, drop_first);
     return Outcome{.error = uptodate ? 0 : uptodate.error().code(), .uptodate = uptodate.value_or(false)};
-  });
+  };
+  const Outcome outcome = co_await with_file(others_, target, kKeptFile, look);
   if (outcome.error != 0) co_return fail(outcome.error);
   co_return outcome.uptodate;
 }
@@ -502,10 +510,11 @@ Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, ByteRange range) {
-  const Outcome outcome = co_await with_kept_file(target, [probe = probe_, range, direct = target.direct](int file) {
+  const auto drop = [probe = probe_, range, direct = target.direct](int file) {
     const Result<PagesLeft> left = direct ? PageProbe::drop_and_count(file, range) : probe->drop_unused(file, range);
     return Outcome{.error = left ? 0 : left.error().code(), .left = left.value_or(PagesLeft::none)};
-  });
+  };
+  const Outcome outcome = co_await with_file(others_, target, kKeptFile, drop);
   if (outcome.error != 0) co_return fail(outcome.error);
   co_return outcome.left;
 }
@@ -516,7 +525,7 @@ Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, 
 Task<Result<>> LinuxControl::pass_copies(Target target, std::uint64_t end) {
   const auto running = std::make_shared<char>();
   if (mount_) opening_.spawn(keep_mount_busy_later(running));
-  const Outcome outcome = co_await with_handle(others_, target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
+  const Outcome outcome = co_await with_file(others_, target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
     static std::array<char, std::size_t{1} << 20> buffer;
     const std::vector<iovec> segments(IOV_MAX, iovec{buffer.data(), buffer.size()});
     for (std::uint64_t offset = 0; offset < end; offset += IOV_MAX * buffer.size()) {
@@ -529,36 +538,28 @@ Task<Result<>> LinuxControl::pass_copies(Target target, std::uint64_t end) {
 }
 
 Task<Result<>> LinuxControl::read_ahead(Target target, std::uint64_t offset) {
-  const Outcome outcome = co_await with_kept_file(target, [offset](int file) {
+  const Outcome outcome = co_await with_file(others_, target, kKeptFile, [offset](int file) {
     return Outcome{.error = posix_fadvise(file, static_cast<off_t>(offset), 1, POSIX_FADV_WILLNEED)};
   });
   co_return result_of(outcome.error);
 }
 
-Task<void> LinuxControl::release_mount(std::uint64_t node) {
-  if (node == kAllNodes) kept_.clear();
-  kept_.erase(node);
-  kept_.erase(FUSE_ROOT_ID);
+Task<void> LinuxControl::await_closes() {
   if (mount_) co_await run(closer_, 0, [] { return Outcome{}; }, true);
 }
 
 Task<Result<>> LinuxControl::unblock_calls() {
   if (mount_ && mount_->is_mounting_without_root()) co_return fail(EDEADLK, "an on-access scanner blocks the root");
-  for (const KeptRef& root : std::vector(opening_roots_.begin(), opening_roots_.end())) {
-    const auto open = [mount = mount_, parked = root->parked] {
-      const OwnMount::Calling calling(*mount, Origin::other_call);
-      const Result<FileDescriptor> opened = mount->open_visible_root();
-      const Result<> done = opened ? parked->park(opened->get()) : std::unexpected(opened.error());
-      return Outcome{.error = done ? 0 : done.error().code()};
-    };
-    const Outcome outcome = co_await run_until_not_refused(others_, root->target.node, open);
-    if (!opening_roots_.contains(root)) continue;
-    if (outcome.error != 0) co_return fail(outcome.error, "opening the mount point: {}", std::strerror(outcome.error));
-    opening_roots_.erase(root);
-    root->error = 0;
-    root->state = KeptFile::State::open;
-    root->changed.notify_all();
-  }
+  const KeptRef root = root_.lock();
+  if (!root || root->state != KeptFile::State::opening) co_return Result<>{};
+  const auto open = [parked = root->parked](OwnMount& mount) {
+    const Result<FileDescriptor> opened = mount.open_visible_root();
+    return opened ? outcome_of(parked->park(opened->get())) : outcome_of(opened);
+  };
+  const Outcome outcome = co_await run_until_not_refused(others_, root->target.node, on_mount(open));
+  if (root->state != KeptFile::State::opening) co_return Result<>{};
+  if (outcome.error != 0) co_return fail(outcome.error, "opening the mount point: {}", std::strerror(outcome.error));
+  root->end_open(0);
   co_return Result<>{};
 }
 

@@ -9,7 +9,6 @@
 /// cloned_device.h.
 #pragma once
 
-#include <map>
 #include <memory>
 #include <set>
 #include <string>
@@ -60,7 +59,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<Result<>> read_ahead(Target target, std::uint64_t offset) override;
-  Task<void> release_mount(std::uint64_t node) override;
+  Task<void> await_closes() override;
   Task<Result<>> unblock_calls() override;
   bool is_calling() const override { return !calls_.empty(); }
   Origin origin(std::uint32_t thread) const override;
@@ -79,6 +78,7 @@ class LinuxControl final : public KernelControl {
 
  private:
   struct Call;
+  struct Kept;
   struct KeptFile;
   using KeptRef = std::shared_ptr<KeptFile>;
   /// What a call returns: an errno value, and what it has read.
@@ -96,12 +96,12 @@ class LinuxControl final : public KernelControl {
   Task<Outcome> run(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function, bool is_system_call);
   Task<Outcome> run_until_not_refused(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function);
   Task<Outcome> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
-  Task<Outcome> with_handle(HelperThreads& threads, Target target, int open_flags, FileCall function,
-                            KeptRef root = nullptr);
-  Task<Outcome> with_kept_file(Target target, FileCall function);
+  static Outcome outcome_of(const auto& result) { return {.error = result ? 0 : result.error().code()}; }
+  std::function<Outcome()> on_mount(std::function<Outcome(OwnMount&)> function) const;
+  Task<Outcome> with_file(HelperThreads& threads, Target target, int open_flags, FileCall function);
   static Outcome call_and_close(Result<FileDescriptor> file, const FileCall& function, bool is_path);
 
-  KeptRef kept_file(Target target);
+  const Kept& keep(Target target, bool with_file);
   Task<void> open_kept_file(KeptRef file, KeptRef root);
   Task<int> await_open(KeptRef file, KeptRef root);
   Task<void> keep_mount_busy();
@@ -138,9 +138,9 @@ class LinuxControl final : public KernelControl {
   HelperThreads peeks_;
   HelperThreads barriers_;
   HelperThreads others_;
-  HelperThreads closer_;                   ///< has one thread, so that the end of a call proves all earlier closes
-  std::map<std::uint64_t, KeptRef> kept_;  ///< by node, until release_mount()
-  std::set<KeptRef> opening_roots_;        ///< also those that release_mount() has dropped
+  HelperThreads closer_;          ///< has one thread, so that the end of a call proves all earlier closes
+  std::weak_ptr<KeptFile> root_;  ///< all Descriptors share it
+  std::set<Kept*> with_files_;    ///< the Descriptors that count towards most_held_descriptors_
   Scope opening_;
 };
 

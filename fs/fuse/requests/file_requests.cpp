@@ -94,7 +94,6 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
     // The next holder of the inode lock proves that the copy is over. Later copies see this handle.
     if (prepared && (flags & O_ACCMODE) == O_RDWR && may_be_copied_to(file))
       co_await file.lock().pin(InodeLock::Wanted::without_data_glock);
-    if (file.must_release_mount()) co_await file.release_mount_if_closing();
     co_return prepared;
   }
   // Another node has resized the file before it counted as open here. The size cannot be settled before this reply.
@@ -107,6 +106,7 @@ Task<Result<>> FileRequests::prepare_handle(CachedFile& file, std::uint32_t flag
 Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t flags, std::uint32_t thread,
                                                     Opening opening) {
   const std::shared_ptr<CachedFile> file = context_.caches.add_handle(inode);
+  OwnDescriptors::Hold hold = file->descriptors().hold();
   ++file->handles().opening;
   const auto opened = co_await context_.operations().files.open(inode, static_cast<int>(flags));
   if (!opened) {
@@ -151,6 +151,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
       (needs_flush ? 0 : FOPEN_NOFLUSH) | (direct ? FOPEN_DIRECT_IO : 0) | (kernel_drops ? 0 : FOPEN_KEEP_CACHE);
   if (direct && file->allow_parallel_writes(given_flags)) out.open_flags |= protocol::kOpenParallelWrites;
   if (prepared) prepared = co_await prepare_handle(*file, flags, direct, opened->size_bytes, opening);
+  co_await file->descriptors().end_before_reply(std::move(hold));
   --file->handles().opening;
   if (!prepared) {
     close_file(inode, flags, out.fh);
@@ -203,8 +204,8 @@ Task<void> FileRequests::open(Request request) {
 void FileRequests::close_file(BlockNo inode, std::uint32_t flags, std::uint64_t handle) {
   const std::shared_ptr<CachedFile> file = context_.caches.file(inode);
   file->count_handle(flags, FileHandles::is_direct(handle), -1);
+  file->descriptors().note_release(handle);
   context_.caches.remove_handle(*file);
-  if (file->must_release_mount()) file->spawn(file->release_mount_if_closing());
   syncs_.closed(handle);
   context_.direct_writes.closed(handle);
   context_.survivors.closed(inode, handle);
@@ -301,7 +302,6 @@ Task<Result<std::size_t>> FileRequests::read_bytes(Request& request, DataBuffers
   const OnCancel killable = fail_if_killed(request);
   const std::shared_ptr<CachedFile> file = context_.caches.shared() ? context_.caches.file(inode) : nullptr;
   if (file) {
-    file->note_use();
     CO_TRY_VOID(co_await file->collect_stores());
     // From Linux 6.6 the kernel does this itself (fuse_direct_io()).
     if (FileHandles::is_direct(in.fh) && !context_.caches.context().maps_direct_handles) {
@@ -647,11 +647,8 @@ Task<void> FileRequests::flush(Request request) {
     co_await file->drop_unknown_pages();
   if (context_.locks.served())
     co_await context_.locks.closed(context_.inode_of(request), request.fixed<fuse_flush_in>().lock_owner);
-  // RELEASE is asynchronous, so this is the last moment before the application may unmount.
-  if (const std::shared_ptr<CachedFile> file = context_.caches.active_file(context_.inode_of(request))) {
-    file->note_flush();
-    if (file->must_release_mount()) co_await file->release_mount_if_closing();
-  }
+  if (const std::shared_ptr<CachedFile> file = context_.caches.active_file(context_.inode_of(request)))
+    co_await file->descriptors().flush(request.fixed<fuse_flush_in>().fh);
   request.succeed();
 }
 

@@ -157,16 +157,19 @@ Task<void> ModelControl::prune(std::uint64_t node) {
 }
 
 Task<Result<KernelControl::Seen>> ModelControl::peek(Target target) {
+  keep_descriptors(target);
   return run<Seen>(target.node, "peek", Origin::other_call,
                    [this](Thread&, FileRef&) { return statx_cached(kernel_); });
 }
 
 Task<Result<>> ModelControl::refresh(Target target) {
+  keep_descriptors(target);
   return run<void>(target.node, "refresh", Origin::refresh,
                    [this](Thread& thread, FileRef&) { return statx_forced(kernel_, thread); });
 }
 
 Task<Result<>> ModelControl::lock_inode(Target target) {
+  keep_descriptors(target);
   if (target.node == FUSE_ROOT_ID) {
     const Mutex::Guard directory = co_await kernel_.directory_lock.lock();
     co_return Result<>{};
@@ -176,7 +179,7 @@ Task<Result<>> ModelControl::lock_inode(Target target) {
 }
 
 Task<Result<>> ModelControl::write_back(Target target, std::uint64_t end) {
-  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  keep_descriptors(target);
   return run<void>(target.node, "write-back", Origin::other_call, [this, target, end](Thread& thread, FileRef& file) {
     return sync_file_range_own(kernel_, thread, file, end, target.direct);
   });
@@ -184,7 +187,7 @@ Task<Result<>> ModelControl::write_back(Target target, std::uint64_t end) {
 
 Task<Result<bool>> ModelControl::is_uptodate(Target target, std::uint64_t offset) {
   CHECK_INVARIANT(!target.direct);
-  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  keep_descriptors(target);
   return run<bool>(target.node, "mincore", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
     return mincore_own(kernel_, thread, file, offset, false);
   });
@@ -192,7 +195,7 @@ Task<Result<bool>> ModelControl::is_uptodate(Target target, std::uint64_t offset
 
 Task<Result<bool>> ModelControl::drop_if_unused(Target target, std::uint64_t offset) {
   CHECK_INVARIANT(!target.direct);
-  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  keep_descriptors(target);
   CO_TRY(const bool stays,
          co_await run<bool>(target.node, "fadvise", Origin::other_call, [this, offset](Thread& thread, FileRef& file) {
            return mincore_own(kernel_, thread, file, offset, true);
@@ -201,7 +204,7 @@ Task<Result<bool>> ModelControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, ByteRange range) {
-  kernel_.server_keeps_file |= target.node == kernel_.inode.node;
+  keep_descriptors(target);
   return run<PagesLeft>(target.node, "fadvise of a range", Origin::other_call,
                         [this, target, range](Thread& thread, FileRef& file) {
                           return target.direct ? cachestat_own(kernel_, thread, file, range)
@@ -210,6 +213,7 @@ Task<Result<KernelControl::PagesLeft>> ModelControl::drop_unused(Target target, 
 }
 
 Task<Result<>> ModelControl::pass_copies(Target target, std::uint64_t end) {
+  keep_descriptors(target);
   return run<void>(target.node, "direct read", Origin::other_call,
                    [this, end](Thread& thread, FileRef& file) { return direct_read_own(kernel_, thread, file, end); });
 }
@@ -221,9 +225,13 @@ Task<Result<>> ModelControl::read_ahead(Target target, std::uint64_t offset) {
   });
 }
 
-Task<void> ModelControl::release_mount(std::uint64_t node) {
-  if (node == kAllNodes || node == kernel_.inode.node) kernel_.server_keeps_file = false;
-  co_return;
+void ModelControl::keep_descriptors(Target target) {
+  struct Kept final : Descriptors {
+    explicit Kept(std::shared_ptr<void> of_kernel) : superblock(std::move(of_kernel)) {}
+    std::shared_ptr<void> superblock;
+  };
+  if (target.descriptors != nullptr && !*target.descriptors)
+    *target.descriptors = std::make_unique<Kept>(kernel_.superblock);
 }
 
 Task<std::vector<std::uint32_t>> ModelControl::find_elsewhere(std::vector<std::uint32_t> threads) {

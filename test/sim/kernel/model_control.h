@@ -31,7 +31,6 @@ class ModelControl final : public KernelControl {
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<Result<>> read_ahead(Target target, std::uint64_t offset) override;
-  Task<void> release_mount(std::uint64_t node) override;
   bool is_calling() const override { return helpers_.running() != 0; }
   Origin origin(std::uint32_t thread) const override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
@@ -48,6 +47,7 @@ class ModelControl final : public KernelControl {
   using Body = std::function<Task<Result<T>>(Thread&, FileRef& opened)>;
   template <class T>
   Task<Result<T>> run(std::uint64_t node, std::string name, Origin origin, Body<T> body);
+  void keep_descriptors(Target target);
   template <class T>
   Task<void> help(std::string name, Origin origin, Body<T> body, std::shared_ptr<Completion<Result<T>>> outcome);
 

@@ -47,7 +47,7 @@ Task<Result<>> ModelKernel::mount(Thread& thread) {
 }
 
 Task<void> ModelKernel::unmount() {
-  while (inode.users != 0 || server_keeps_file || !connection.is_idle())
+  while (inode.users != 0 || server_keeps_descriptors() || !connection.is_idle())
     co_await threads.executor.sleep_for(std::chrono::milliseconds(10));
   evict_inode();
   connection.submit({.opcode = FUSE_DESTROY});

@@ -23,8 +23,9 @@ class ModelKernel {
   Task<Result<>> mount(Thread& thread);
   /// Sends DESTROY once nothing uses the inode.
   Task<void> unmount();
-  /// The server keeps the file open between its own calls, and that keeps the superblock alive.
-  bool server_keeps_file = false;
+  /// The descriptors that the server keeps between its own calls refer to this, and delay DESTROY.
+  const std::shared_ptr<void> superblock = std::make_shared<char>();
+  bool server_keeps_descriptors() const { return superblock.use_count() > 1; }
 
   Task<Result<FileRef>> open(Thread& thread, std::uint32_t flags);
   /// OPEN without a path walk.

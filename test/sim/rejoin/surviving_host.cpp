@@ -24,7 +24,6 @@ class UncachedKernel final : public KernelControl {
   Task<Result<bool>> drop_if_unused(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
   Task<Result<PagesLeft>> drop_unused(Target, ByteRange) override { co_return fail(ENOTCONN); }
   Task<Result<>> pass_copies(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
-  Task<void> release_mount(std::uint64_t /*node*/) override { co_return; }
   Origin origin(std::uint32_t) const override { return Origin::application; }
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t>) override {
     co_return std::vector<std::uint32_t>();
