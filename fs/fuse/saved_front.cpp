@@ -48,7 +48,8 @@ void KernelCaches::save(SavedFront& saved) const {
                                 .stale_eof = file->size().stale_eof(),
                                 .resized_elsewhere = file->size().was_resized_elsewhere(),
                                 .continuation = file->lock().continuation(),
-                                .has_silent_drops = file->pages().has_silent_drops()});
+                                .has_silent_drops = file->pages().has_silent_drops(),
+                                .is_parallel = file->is_parallel()});
   }
   leases_.save(saved);
   links_.save(saved);
@@ -63,7 +64,7 @@ void KernelCaches::restore(const SavedFront& saved) {
   }
   for (const SavedFront::OpenFile& open : saved.open_files) {
     const std::shared_ptr<CachedFile> file = add_handle(open.inode);
-    file->handles() = open.handles;
+    file->set_handles(open.handles, open.is_parallel);
     if (open.stale_eof) file->size().note_stale_eof(*open.stale_eof);
     if (open.resized_elsewhere) file->size().note_resized_elsewhere();
     file->lock().set_continuation(open.continuation);

@@ -6,12 +6,42 @@ namespace corral {
 
 namespace {
 /// For speed only: how long requests wait behind a demotion before they are served under the old mode.
-constexpr Duration kFirstPatience = std::chrono::milliseconds(1);
-constexpr Duration kLongestPatience = std::chrono::milliseconds(100);
+constexpr Duration kFirstServeDelay = std::chrono::milliseconds(1);
+constexpr Duration kLongestServeDelay = std::chrono::milliseconds(100);
+constexpr Duration kBetweenFillChecks = std::chrono::milliseconds(1);
 constexpr Duration kBetweenSizeChecks = std::chrono::milliseconds(20);
 /// For speed only: a writer counts as idle after so many direct reads of other nodes. Their new handles are then
 /// cached, as before its first write. Both kinds of handle are coherent (FileRequests::bypasses_page_cache()).
 constexpr std::uint32_t kMostIdleWriteBacks = 4096;
+
+using State = CachedFile::State;
+constexpr unsigned states(auto... some) {
+  return ((1U << std::to_underlying(some)) | ...);
+}
+
+/// What must have ended before the node gives up the exclusive data glock, even if no page is cached.
+enum class Awaits : std::uint8_t {
+  nothing,
+  reply,  ///< a reply that drops or zeroes pages, which would hold the other node's data by then
+  write,  ///< that, and a write(2) that the kernel has split
+};
+struct Rules {
+  unsigned next_states;
+  bool evicts_for_reader;  ///< a demotion to shared evicts the pages too, because a handle could write them
+  Awaits awaits;
+};
+/// By State. A parallel state begins only beside no cached handle, and ends with the last writable handle.
+constexpr std::array<Rules, 6> kRules{{
+    /* closed */ {states(State::clean), false, Awaits::nothing},
+    /* clean */ {states(State::closed, State::mappable, State::buffered, State::parallel), false, Awaits::reply},
+    /* mappable */ {states(State::clean, State::buffered, State::parallel_mappable), true, Awaits::reply},
+    /* buffered */ {states(State::clean, State::mappable), true, Awaits::write},
+    /* parallel */ {states(State::clean, State::parallel_mappable), false, Awaits::reply},
+    /* parallel_mappable */ {states(State::clean, State::parallel), true, Awaits::reply},
+}};
+const Rules& rules_of(State state) {
+  return kRules[std::to_underlying(state)];
+}
 
 /// Tells whether the node has had an inode glock in one mode, which no other node wanted, since this object was made.
 class UnchangedMode {
@@ -38,38 +68,63 @@ CachedFile::CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<Kno
       lock_(*this, context.executor),
       pages_(*this, context.executor),
       size_(*this, context.executor),
-      patience_(kFirstPatience) {}
+      serve_delay_(kFirstServeDelay) {}
+
+/// Asserts the invariants of each state.
+State CachedFile::state_for(bool parallel) const {
+  CHECK_INVARIANT(std::max(handles_.reading, handles_.writing) <= handles_.all);
+  CHECK_INVARIANT(handles_.buffered_reading <= handles_.reading && handles_.page_writing <= handles_.writing);
+  CHECK_INVARIANT(std::max(handles_.buffered_writing, handles_.dirtying) <= handles_.page_writing);
+  CHECK_INVARIANT(!parallel || (handles_.writing != 0 && !has_cached_handles()));
+  if (handles_.buffered_writing != 0) return State::buffered;
+  CHECK_INVARIANT(handles_.page_writing == handles_.dirtying);
+  if (handles_.dirtying != 0) return parallel ? State::parallel_mappable : State::mappable;
+  if (parallel) return State::parallel;
+  return handles_.all != 0 ? State::clean : State::closed;
+}
+
+void CachedFile::change_state(bool parallel) {
+  const State next = state_for(parallel);
+  CHECK_INVARIANT(next == state_ || (rules_of(state_).next_states & states(next)) != 0);
+  state_ = next;
+  if (next == State::closed) descriptors_.close();
+}
+
+void CachedFile::set_handles(const HandleCounts& handles, bool parallel) {
+  handles_ = handles;
+  state_ = state_for(parallel);
+}
+
+void CachedFile::count_open(int step) {
+  handles_.all += step;
+  change_state(is_parallel());
+}
 
 void CachedFile::count_handle(std::uint32_t flags, bool direct, int step) {
-  CHECK_INVARIANT(direct || step < 0 || !handles_.parallel);
   const std::uint32_t access = flags & O_ACCMODE;
   if (access != O_WRONLY) handles_.reading += step;
   if (access != O_WRONLY && !direct) handles_.buffered_reading += step;
   if (access != O_WRONLY && direct) pages_.expect_silent_drops();
-  if (access == O_RDONLY) return;
-  handles_.writing += step;
-  if (handles_.writing == 0) handles_.parallel = false;
-  if (handles_.buffered_writing == 0) harmless_gaps_ = context_.gaps.count();
-  if (!direct) handles_.buffered_writing += step;
+  if (access != O_RDONLY && state_ != State::buffered) harmless_gaps_ = context_.gaps.count();
+  if (access != O_RDONLY) handles_.writing += step;
+  if (access != O_RDONLY && !direct) handles_.buffered_writing += step;
   if (can_dirty(flags, direct)) handles_.dirtying += step;
   if (can_write_pages(flags, direct)) handles_.page_writing += step;
+  change_state(is_parallel() && handles_.writing != 0);
+}
+
+bool CachedFile::may_become_parallel() const {
+  return context_.has_parallel_writes && context_.control.counts_pages() && handles_.writing != 0 &&
+         !has_cached_handles();
 }
 
 bool CachedFile::allow_parallel_writes(std::uint32_t flags) {
   if ((flags & O_ACCMODE) == O_RDONLY || (flags & (O_DIRECT | O_APPEND)) != O_DIRECT) return false;
-  if (handles_.parallel) return true;
-  const KernelControl& control = context_.control;
-  if (!context_.has_parallel_writes || !control.reaches_mount() || !control.counts_pages()) return false;
-  const bool uses_pages = handles_.buffered_reading != 0 || handles_.buffered_writing != 0;
-  if (uses_pages || descriptors_.may_open_cached()) return false;
-  handles_.parallel = true;
+  if (is_parallel()) return true;
+  if (!may_become_parallel() || !context_.control.reaches_mount() || descriptors_.may_open_cached()) return false;
+  change_state(true);
   descriptors_.close_for_parallel_writes();
   return true;
-}
-
-void CachedFile::resume_parallel_writes() {
-  handles_.parallel = context_.has_parallel_writes && context_.control.counts_pages() && handles_.writing != 0 &&
-                      handles_.buffered_reading == 0 && handles_.buffered_writing == 0;
 }
 
 bool CachedFile::can_write_pages(std::uint32_t flags, bool direct) const {
@@ -107,7 +162,7 @@ bool CachedFile::must_exclude_readers() const {
 
 /// An older kernel hides the copies of dirty pages that it has queued during a truncate or an fsync.
 bool CachedFile::must_pin_to_evict() const {
-  return handles_.page_writing > handles_.upgrading && (handles_.buffered_writing != 0 || !context_.recent_kernel);
+  return handles_.page_writing > handles_.upgrading && (state_ == State::buffered || !context_.recent_kernel);
 }
 
 GlockMode CachedFile::mode_to_read(const Glock& glock) const {
@@ -118,18 +173,18 @@ GlockMode CachedFile::mode_to_read(const Glock& glock) const {
 Task<Result<>> CachedFile::prepare_pages(bool writes_pages) {
   // An eviction that began without a writer has not pinned the inode lock, or has pinned a truncate, which would hold a
   // dirty page's write-back. One may begin during the wait for the glock.
-  const auto is_in_the_way = [this, writes_pages] {
+  const auto must_await_eviction = [this, writes_pages] {
     const bool truncates = lock_.holder() != nullptr && lock_.holder()->kind == InodeLock::Kind::truncate;
     return (handles_.buffered_writing != 0 || (writes_pages && truncates)) && pages_.is_evicting();
   };
   do {
-    while (is_in_the_way()) {
+    while (must_await_eviction()) {
       if (CancellationToken::is_cancelled()) co_return fail(EINTR);
       co_await pages_.wait();
     }
     if (writes_pages && known_->cached_end != 0 && context_.filesystem->volume().writable())
-      CO_TRY_VOID(co_await own_data());
-  } while (is_in_the_way());
+      CO_TRY_VOID(co_await lock_data());
+  } while (must_await_eviction());
   co_return Result<>{};
 }
 
@@ -198,7 +253,7 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       const Time now = context_.executor.now();
       stuck_since = stuck_since.value_or(now);
       if (pages_.ends_deadlock(fill, now - *stuck_since)) co_return fail_fill(fill);
-      co_await context_.executor.sleep_for(kFirstPatience);
+      co_await context_.executor.sleep_for(kBetweenFillChecks);
       continue;
     }
     if (!pages_.may_fill(fill)) {
@@ -245,27 +300,27 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
     size_.settle_in_background();
     // Two such READs must not keep waking each other.
     const bool was_lowering = known_->size.reply_lowers();
-    if (!invents_zeros) co_await context_.executor.sleep_for(kFirstPatience);
+    if (!invents_zeros) co_await context_.executor.sleep_for(kBetweenFillChecks);
     while (invents_zeros && known_->size.high() > offset + length && known_->size.reply_lowers() == was_lowering &&
-           co_await size_.changed().wait_until(now + (was_lowering ? kFirstPatience : kBetweenSizeChecks))) {
+           co_await size_.changed().wait_until(now + (was_lowering ? kBetweenFillChecks : kBetweenSizeChecks))) {
     }
   }
   co_return fail(EINTR);
 }
 
 namespace {
-Task<void> complete(Task<NodeSet> call, std::shared_ptr<Completion<NodeSet>> answer) {
-  answer->set(co_await call);
+Task<void> complete(Task<NodeSet> call, std::shared_ptr<Completion<NodeSet>> reply) {
+  reply->set(co_await call);
 }
 }  // namespace
 
 Task<Result<NodeSet>> CachedFile::ask_peers(Task<NodeSet> call) {
   const WaitScope waiting(WaitKind::locks);
-  const auto answer = std::make_shared<Completion<NodeSet>>(context_.executor);
-  spawn(complete(std::move(call), answer));
-  co_await answer->wait_until_set_or_called_off();
-  if (!answer->is_set()) co_return fail(EINTR);
-  co_return co_await answer->wait();
+  const auto reply = std::make_shared<Completion<NodeSet>>(context_.executor);
+  spawn(complete(std::move(call), reply));
+  co_await reply->wait_until_set_or_called_off();
+  if (!reply->is_set()) co_return fail(EINTR);
+  co_return co_await reply->wait();
 }
 
 Task<Result<bool>> CachedFile::ask_for_writer() {
@@ -348,20 +403,20 @@ Task<Result<>> CachedFile::collect_stores() {
   co_return Result<>{};
 }
 
-Task<Result<GlockHolder>> CachedFile::own_data() {
+Task<Result<GlockHolder>> CachedFile::lock_data() {
   if (!context_.shared) co_return GlockHolder();
   idle_write_backs_ = 0;
   const GlockRef glock = data_glock();
   co_return co_await glock->acquire(GlockMode::deferred);
 }
 
-Task<Result<NodeSet>> CachedFile::possible_audience() {
+Task<Result<NodeSet>> CachedFile::nodes_to_notify() {
   Peers* peers = context_.peers();
   if (peers == nullptr || inode_glock()->peer_handles().audience == NodeSet{0}) co_return 0;
   co_return co_await ask_peers(peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive));
 }
 
-Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared) {
+Task<void> CachedFile::send_notice(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared) {
   Peers* peers = context_.peers();
   if (peers == nullptr) co_return;
   const UnchangedMode mode(inode_glock());
@@ -384,56 +439,59 @@ Task<void> CachedFile::announce(FileNotice::Kind kind, std::uint64_t size, NodeS
 Task<void> CachedFile::repeat_growth_notice() {
   const UnchangedMode mode(inode_glock());
   if (mode.peers().have_size) co_return;
-  co_await announce(FileNotice::Kind::grown, 0);
+  co_await send_notice(FileNotice::Kind::grown, 0);
   if (mode.is(GlockMode::shared)) mode.peers().have_size = true;
 }
 
 Task<void> CachedFile::serve_later(Glock& glock, bool& served) {
-  co_await context_.executor.sleep_for(patience_);
+  co_await context_.executor.sleep_for(serve_delay_);
   served = true;
   glock.serve_while_invalidating();
 }
 
 /// Page locks are not fair, so further READs may get ahead of the lowering (remote_lowerings.h). Beside a writer they
 /// may need the exclusive glock, or wait for a write that does.
-bool CachedFile::must_finish_cut(const Glock& glock) const {
+bool CachedFile::must_finish_lowering(const Glock& glock) const {
   return size_.is_cutting_page() && !context_.cut_off &&
          (glock.node_mode() == GlockMode::exclusive || handles_.writing == 0);
 }
 
+std::optional<InodeLock::Wanted> CachedFile::pin_to_leave_exclusive() {
+  const Awaits awaits = rules_of(state_).awaits;
+  // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
+  if (awaits == Awaits::write && lock_.may_be_within_write() && !context_.cut_off &&
+      context_.filesystem->volume().try_change())
+    return InodeLock::Wanted::between_writes;
+  if (!known_->size.reply_drops_pages()) return std::nullopt;
+  if (awaits != Awaits::nothing) return InodeLock::Wanted::for_eviction;
+  known_->size.lose_track(known_->size.expected());
+  return std::nullopt;
+}
+
 Task<void> CachedFile::before_demotion(Glock& glock, GlockMode to) {
   CHECK_INVARIANT(glock.name().type == GlockType::data);
-  while (must_finish_cut(glock)) {
+  while (must_finish_lowering(glock)) {
     glock.serve_while_invalidating();
     co_await size_.changed().wait_until(context_.executor.now() + kBetweenSizeChecks);
     glock.serve_while_invalidating(false);
   }
-  ++revocations_;
-  const bool others_write = to == GlockMode::unlocked;
-  known_->met_writer |= others_write && handles_.buffered_reading != 0 && handles_.writing == 0;
-  // A late truncate or hole punch would zero pages that hold the other node's data by then.
+  ++data_demotions_;
+  known_->met_writer |= to == GlockMode::unlocked && handles_.buffered_reading != 0 && handles_.writing == 0;
   // A node that holds the data glock shared must not wait for the inode lock: its holder may wait for a READ that needs
   // the glock exclusively.
-  const bool may_wait = glock.node_mode() == GlockMode::exclusive;
-  const bool truncates_pages = may_wait && known_->size.reply_drops_pages();
-  if (truncates_pages && handles_.all == 0) known_->size.lose_track(known_->size.expected());
-  // During a freeze the rest of a write(2) waits for the thaw, and readers must not wait with it.
-  const bool within_write = may_wait && handles_.buffered_writing != 0 && lock_.may_be_within_write() &&
-                            !context_.cut_off && context_.filesystem->volume().try_change();
-  const bool must_pass_lock = within_write || (truncates_pages && handles_.all != 0);
-  const bool must_drop = known_->cached_end != 0 && (others_write || handles_.page_writing != 0);
-  if (!must_drop && !must_pass_lock) co_return;
+  const auto wanted = glock.node_mode() == GlockMode::exclusive ? pin_to_leave_exclusive() : std::nullopt;
+  const bool loses_pages = known_->cached_end != 0 && (to == GlockMode::unlocked || rules_of(state_).evicts_for_reader);
+  if (!loses_pages && !wanted) co_return;
   bool served = false;
   Scope timer(context_.executor);
   timer.spawn(serve_later(glock, served));
   InodeLock::Pin pin;
-  const auto wanted = within_write ? InodeLock::Wanted::between_writes : InodeLock::Wanted::for_eviction;
-  if (must_pin_to_evict() || must_pass_lock) pin = co_await lock_.pin(wanted);
+  if (wanted || must_pin_to_evict()) pin = co_await lock_.pin(wanted.value_or(InodeLock::Wanted::for_eviction));
   co_await pages_.evict(ByteRange{}, pin);
   glock.serve_while_invalidating(false);
-  if (must_drop && handles_.dirtying != 0) brake_.note_lost_pages(context_.executor.now());
+  if (loses_pages && handles_.dirtying != 0) brake_.note_lost_pages(context_.executor.now());
   // Serving repeats the demotion, so a busy file needs a longer round each time.
-  patience_ = served ? std::min(2 * patience_, kLongestPatience) : kFirstPatience;
+  serve_delay_ = served ? std::min(2 * serve_delay_, kLongestServeDelay) : kFirstServeDelay;
 }
 
 bool CachedFile::may_have_unsent_writes() const {

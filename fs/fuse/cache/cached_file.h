@@ -3,6 +3,9 @@
 /// The file's data glock covers the pages. A node holds it shared to cache clean pages, and exclusively to change the
 /// data or to cache pages that a handle could write. It is taken before the inode glock, and attribute changes do not
 /// take it.
+///
+/// The handles decide the file's State, and the state what a demotion of the data glock does. The table is kRules in
+/// cached_file.cpp.
 #pragma once
 
 #include <cstdint>
@@ -28,6 +31,15 @@ inline Permissions permissions_of(const Attributes& attributes) {
 
 class CachedFile : public std::enable_shared_from_this<CachedFile> {
  public:
+  enum class State : std::uint8_t {
+    closed,             ///< no handle, and no pending OPEN
+    clean,              ///< no handle can change a page
+    mappable,           ///< all writable handles are direct, and one can dirty pages through a mapping
+    buffered,           ///< a writable handle is cached
+    parallel,           ///< clean, all handles are direct, and one may have FOPEN_PARALLEL_DIRECT_WRITES
+    parallel_mappable,  ///< the same for mappable
+  };
+
   CachedFile(CacheContext& context, BlockNo inode, std::shared_ptr<KnownToKernel> known);
   CachedFile(const CachedFile&) = delete;
   CachedFile& operator=(const CachedFile&) = delete;
@@ -43,18 +55,22 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   RemoteLowerings& remote_lowerings() { return remote_lowerings_; }
   ZeroedAppends& zeroed_appends() { return zeroed_appends_; }
   HandleCounts& handles() { return handles_; }
-  /// Counts a handle with these open flags in (`step` 1) or out (-1), except in `all` and `opening`.
+  bool is_parallel() const { return state_ == State::parallel || state_ == State::parallel_mappable; }
+  /// Counts a handle in (`step` 1) or out (-1) of HandleCounts::all.
+  void count_open(int step);
+  /// The same for the counts that depend on its open flags.
   void count_handle(std::uint32_t flags, bool direct, int step);
+  /// For an upgrade or the end of an incarnation. Any state may follow.
+  void set_handles(const HandleCounts& handles, bool parallel);
   /// Whether a direct handle with these open flags gets FOPEN_PARALLEL_DIRECT_WRITES. It is counted already.
   ///
   /// The open of a cached handle waits for the parallel writes in flight (fuse_file_cached_io_open()). If the server
   /// made such an open, those writes could be waiting for it. So from the first such handle until the last writer's
   /// close, the server opens the file only directly (own_descriptors.h). That cannot show what cached readers and
-  /// writers do with their pages, so the file has no cached handle meanwhile: HandleCounts::parallel makes new handles
-  /// direct.
+  /// writers do with their pages, so the file has no cached handle meanwhile, and new handles are direct.
   bool allow_parallel_writes(std::uint32_t flags);
   /// After the handles that have survived an incarnation are counted. Any direct writer may have that flag.
-  void resume_parallel_writes();
+  void resume_parallel_writes() { change_state(may_become_parallel()); }
   bool can_write_pages(std::uint32_t flags, bool direct) const;
   Task<Result<Attributes>> attributes() const { return context_.filesystem->operations().attributes.get(inode_); }
 
@@ -82,19 +98,18 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
   GlockRef data_glock() const { return context_.filesystem->glocks().get(GlockType::data, inode_.value); }
   /// The data glock, with the node's mode exclusive. Its local holders do not exclude each other.
-  Task<Result<GlockHolder>> own_data();
+  Task<Result<GlockHolder>> lock_data();
   /// Tells the other nodes that have the file open, and waits until their kernels have the size. The caller holds no
   /// glock, because they may need it.
   /// `prepared` are the nodes that wait for this notice (shrinks.h).
-  Task<void> announce(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared = 0);
+  Task<void> send_notice(FileNotice::Kind kind, std::uint64_t size, NodeSet prepared = 0);
   /// The same for a reader that has seen the present size, and cannot know whether its notice has arrived everywhere.
   Task<void> repeat_growth_notice();
   /// The other nodes that have the file open, or could open it without a LOOKUP.
-  Task<Result<NodeSet>> possible_audience();
+  Task<Result<NodeSet>> nodes_to_notify();
   /// Awaits a call of Peers. If the request is cancelled, this fails with EINTR and the call continues by itself.
   Task<Result<NodeSet>> ask_peers(Task<NodeSet> call);
-  /// How often the data glock has been demoted.
-  std::uint32_t revocations() const { return revocations_; }
+  std::uint32_t data_demotions() const { return data_demotions_; }
   std::uint32_t inode_demotions() const { return inode_demotions_; }
   void note_inode_glock_demoted() { ++inode_demotions_; }
   /// Drops what `to` does not cover. Requests that wait for the data glock are served if that takes long.
@@ -119,6 +134,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
 
  private:
   static Task<void> keep_alive(std::shared_ptr<CachedFile> file, Task<void> task);
+  bool has_cached_handles() const { return handles_.buffered_reading != 0 || handles_.buffered_writing != 0; }
+  bool may_become_parallel() const;
+  State state_for(bool parallel) const;
+  void change_state(bool parallel);
+  std::optional<InodeLock::Wanted> pin_to_leave_exclusive();
   Task<Result<>> prepare_pages(bool writes_pages);
   GlockRef inode_glock() const { return context_.filesystem->glocks().get(GlockType::inode, inode_.value); }
   bool can_dirty(std::uint32_t flags, bool direct) const;
@@ -128,7 +148,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   bool may_be_deadlocked(const PageCache::Span& fill) const;
   std::unexpected<Error> fail_fill(const PageCache::Span& fill);
   std::unexpected<Error> refuse_padding(const PageCache::Span& fill);
-  bool must_finish_cut(const Glock& glock) const;
+  bool must_finish_lowering(const Glock& glock) const;
   bool passes_growth(const PageCache::Span& fill, std::uint64_t end) const;
   Task<void> serve_later(Glock& glock, bool& served);
 
@@ -136,6 +156,7 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   const BlockNo inode_;
   std::shared_ptr<KnownToKernel> known_;
   HandleCounts handles_;
+  State state_ = State::closed;
   OwnDescriptors descriptors_{*this};
   InodeLock lock_;
   PageCache pages_;
@@ -145,11 +166,11 @@ class CachedFile : public std::enable_shared_from_this<CachedFile> {
   SizeSync size_;
   RemoteLowerings remote_lowerings_{*this};
   std::uint32_t inode_demotions_ = 0;
-  std::uint32_t revocations_ = 0;
+  std::uint32_t data_demotions_ = 0;
   std::uint32_t idle_write_backs_ = 0;  ///< for readers, since the last change, while no page was cached
   std::uint64_t harmless_gaps_ = 0;     ///< so many RequestGaps have left no page here
   NodeSet last_writer_ = 0;
-  Duration patience_;
+  Duration serve_delay_;
   bool failure_logged_ = false;
   bool padding_logged_ = false;
 };

@@ -23,10 +23,10 @@ Task<Result<>> FileChange::begin() {
     data_.release();
     if (file_->remote_lowerings().are_expected()) co_await file_->remote_lowerings().outwait(nullptr);
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
-    CO_TRY(data_, co_await file_->own_data());
+    CO_TRY(data_, co_await file_->lock_data());
     if (volume.try_change()) break;
   }
-  revocations_ = file_->revocations();
+  data_demotions_ = file_->data_demotions();
   co_return Result<>{};
 }
 
@@ -51,19 +51,19 @@ Task<Result<std::uint64_t>> FileChange::begin_truncate(std::uint64_t size) {
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
     const Time still_pinned = executor.now() + Shrinks::kLongestPin / 2;
     CO_TRY_VOID(co_await prepare_others(size));
-    CO_TRY(data_, co_await file_->own_data());
+    CO_TRY(data_, co_await file_->lock_data());
     const bool relies_on_limit = prepared_ != 0 || (gate_.is_linked() && file_->handles().pending_writes != 0);
     if (volume.try_change() && (!relies_on_limit || executor.now() < still_pinned)) break;
     data_.release();
     co_await undo_preparation();
   }
-  revocations_ = file_->revocations();
+  data_demotions_ = file_->data_demotions();
   CO_TRY(const Attributes attributes, co_await file_->attributes());
   co_return attributes.size_bytes;
 }
 
 Task<void> FileChange::undo_preparation() {
-  if (prepared_ != 0) co_await file_->announce(FileNotice::Kind::truncated, 0, std::exchange(prepared_, 0));
+  if (prepared_ != 0) co_await file_->send_notice(FileNotice::Kind::truncated, 0, std::exchange(prepared_, 0));
   if (!gate_.is_linked()) co_return;
   holder_->yields = false;
   co_await file_->lock().wait_until_unpinned(*holder_);
@@ -74,7 +74,7 @@ Task<void> FileChange::undo_preparation() {
 /// this node must be able to give it up until the reply.
 Task<Result<>> FileChange::prepare_others(std::uint64_t size) {
   const WaitScope waiting(WaitKind::locks);
-  CO_TRY(const NodeSet nodes, co_await file_->possible_audience());
+  CO_TRY(const NodeSet nodes, co_await file_->nodes_to_notify());
   const bool has_writes = file_->handles().pending_writes != 0;
   if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return Result<>{};
   if (holder_) {
@@ -122,10 +122,11 @@ Task<void> FileChange::publish() {
     data_.release();
     // The other nodes may need the data glock before they can acknowledge.
     file_->lock().set_continuation(std::nullopt);
-    co_await file_->announce(truncates_ ? FileNotice::Kind::truncated : FileNotice::Kind::grown, size.value_or(0),
-                             std::exchange(prepared_, 0));
+    co_await file_->send_notice(truncates_ ? FileNotice::Kind::truncated : FileNotice::Kind::grown, size.value_or(0),
+                                std::exchange(prepared_, 0));
     // The kernel zeroes pages from the old i_size on, where another node may have written by now.
-    if (holder_ && holder_->kind != InodeLock::Kind::write) grown_elsewhere_ |= revocations_ != file_->revocations();
+    if (holder_ && holder_->kind != InodeLock::Kind::write)
+      grown_elsewhere_ |= data_demotions_ != file_->data_demotions();
   }
   if (!holder_ || !std::exchange(grown_elsewhere_, false)) co_return;
   data_.release();
@@ -230,7 +231,7 @@ InodeLock::Holder FileWrite::as_holder(bool within_size) const {
           .locked_page =
               (what_.buffered && !fills_last_page) || may_lock_eof_page() ? std::optional(last_page) : std::nullopt,
           .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt,
-          .shares = within_size && file().handles().parallel,
+          .shares = within_size && file().is_parallel(),
           .locks_eof_page = may_lock_eof_page()};
 }
 

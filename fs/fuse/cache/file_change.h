@@ -56,7 +56,7 @@ class FileChange {
   OwnDescriptors::Hold descriptors_ = file_->descriptors().hold();
   std::shared_ptr<InodeLock::Holder> holder_;
   GlockHolder data_;
-  std::uint32_t revocations_ = 0;  ///< when the data glock was taken
+  std::uint32_t data_demotions_ = 0;  ///< when the data glock was taken
   std::optional<std::uint64_t> new_size_;
   bool truncates_ = false;
   PageCache::Span gate_;          ///< of a truncate that yields

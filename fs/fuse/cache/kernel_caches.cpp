@@ -83,7 +83,7 @@ Task<void> KernelCaches::detach() {
   // No close(2) will do that for the files of this incarnation.
   co_await close_descriptors();
   for (const auto& [inode, file] : std::exchange(open_, {})) {
-    file->handles() = {};
+    file->set_handles({}, false);
     file->note_inode_glock_demoted();
     file->size().distrust_notices();
     file->known().size.lose_track(file->known().size.expected());
@@ -163,7 +163,8 @@ std::shared_ptr<CachedFile> KernelCaches::tracked_file(BlockNo inode) {
 
 std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
   std::shared_ptr<CachedFile> added = file(inode);
-  if (added->handles().all++ == 0) {
+  added->count_open(1);
+  if (added->handles().all == 1) {
     open_.emplace(inode, added);
     added->size().distrust_notices();
     if (context_.references.take_doubt(inode)) {
@@ -176,8 +177,8 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
 }
 
 void KernelCaches::remove_handle(CachedFile& file) {
-  if (--file.handles().all != 0) return;
-  file.descriptors().close();
+  file.count_open(-1);
+  if (file.handles().all != 0) return;
   // A system call holds its file open, so every write has raised i_size by now.
   KernelSize& size = file.known().size;
   if (size.reply() == KernelSize::Reply::none && file.lock().holder() == nullptr) size.lock_was_taken(false);

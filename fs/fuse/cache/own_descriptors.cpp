@@ -12,7 +12,7 @@ OwnDescriptors::Hold OwnDescriptors::hold(Use use) {
 void OwnDescriptors::end_hold(Use use) {
   --holds_[use];
   if (!is_held() && (std::exchange(closes_after_holds_, false) || !may_stay_open())) open_.reset();
-  if (use == kCachedOpen && file_.handles().parallel) close_for_parallel_writes();
+  if (use == kCachedOpen && file_.is_parallel()) close_for_parallel_writes();
 }
 
 bool OwnDescriptors::may_stay_open() const {
@@ -47,7 +47,7 @@ OwnDescriptors::Target OwnDescriptors::target() {
 
 OwnDescriptors::Target OwnDescriptors::target_to_open(bool excludes_writes) {
   Target result = target();
-  result.direct = file_.handles().parallel && !excludes_writes;
+  result.direct = file_.is_parallel() && !excludes_writes;
   if (!result.direct) result.hold = hold(kCachedOpen);
   return result;
 }

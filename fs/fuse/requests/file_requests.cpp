@@ -64,7 +64,7 @@ bool FileRequests::may_keep_pages(const FileOperations::OpenedFile& opened, std:
 Task<bool> FileRequests::bypasses_page_cache(CachedFile& file, std::uint32_t flags, Opening opening) const {
   if (!context_.caches.shared()) co_return false;
   if (context_.settings.strict || !context_.control.reaches_mount()) co_return true;
-  if (context_.lost_handles.shares_inode(file.inode()) || file.handles().parallel) co_return true;
+  if (context_.lost_handles.shares_inode(file.inode()) || file.is_parallel()) co_return true;
   const std::uint32_t access = flags & O_ACCMODE;
   if (access != O_RDONLY && context_.settings.locks_eof_page) co_return true;
   // An append that races with another node lands at a different offset than in the page cache. A direct read through a
@@ -141,7 +141,7 @@ Task<Result<fuse_open_out>> FileRequests::open_file(BlockNo inode, std::uint32_t
     co_await file->drop_pages(InodeLock::Wanted::without_data_glock);
   // Nothing may suspend between here and CachedFile::prepare_handle(). A READ would ask for the exclusive data glock,
   // and could block the eviction that gives up the shared one.
-  direct |= file->handles().parallel;
+  direct |= file->is_parallel();
   file->count_handle(flags, direct, 1);
   fuse_open_out out{};
   out.fh = context_.handles.make({.direct = direct, .synchronous = (flags & O_DSYNC) != 0});
@@ -560,16 +560,16 @@ Task<Result<>> FileRequests::allocate_step(const Request& request, FileChange& c
 Task<Result<>> FileRequests::zero_coherently(const Request& request, FileChange& change, std::uint64_t end) {
   const auto in = request.fixed<fuse_fallocate_in>();
   const auto mode = static_cast<int>(in.mode);
-  std::optional<std::uint32_t> zeroed_at;  // the data glock's revocations at that time
+  std::optional<std::uint32_t> zeroed_at;  // the data glock's demotions at that time
   for (std::optional<std::uint64_t> settled;;) {
     CO_TRY(const std::uint64_t size, co_await change.begin_with_size());
     if (size < end) {
-      zeroed_at = in.offset >= size ? std::optional(change.file().revocations()) : std::nullopt;
+      zeroed_at = in.offset >= size ? std::optional(change.file().data_demotions()) : std::nullopt;
       CO_TRY_VOID(co_await allocate_step(request, change, zeroed_at ? mode : 0, size));
       continue;
     }
     const bool is_raised = size <= change.file().known().size.expected() || size == settled;
-    if (is_raised && zeroed_at != change.file().revocations())
+    if (is_raised && zeroed_at != change.file().data_demotions())
       co_return co_await allocate_step(request, change, mode, size);
     settled = size;
     change.resized(size, size);

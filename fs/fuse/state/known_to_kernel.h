@@ -36,8 +36,6 @@ struct HandleCounts {
   std::uint32_t dirtying = 0;          ///< can be mapped shared and writable
   std::uint32_t page_writing = 0;      ///< `buffered_writing` or `dirtying`: they can put new bytes into pages
   std::uint32_t upgrading = 0;         ///< of `page_writing`, those whose OPEN has yet to take the data glock
-  /// A handle may have FOPEN_PARALLEL_DIRECT_WRITES, and all are direct. See CachedFile::allow_parallel_writes().
-  bool parallel = false;
 };
 
 }  // namespace corral

@@ -42,6 +42,7 @@ struct SavedFront {
     bool resized_elsewhere = false;
     std::optional<std::uint64_t> continuation{};
     bool has_silent_drops = false;
+    bool is_parallel = false;
   };
   struct Lease {
     BlockNo directory;
@@ -118,11 +119,11 @@ void fields(auto& visit, SavedFront::Cached& it) {
 }
 void fields(auto& visit, SavedFront::OpenFile& it) {
   HandleCounts& handles = it.handles;
-  std::uint32_t bits = (it.has_silent_drops ? 1U : 0U) | (handles.parallel ? 2U : 0U);
+  std::uint32_t bits = (it.has_silent_drops ? 1U : 0U) | (it.is_parallel ? 2U : 0U);
   visit(it.inode, handles.all, handles.reading, handles.buffered_reading, handles.writing, handles.buffered_writing,
         handles.dirtying, handles.page_writing, it.stamp, it.stale_eof, it.resized_elsewhere, it.continuation, bits);
   it.has_silent_drops = (bits & 1U) != 0;
-  handles.parallel = (bits & 2U) != 0;
+  it.is_parallel = (bits & 2U) != 0;
 }
 void fields(auto& visit, SavedFront::Lease& it) {
   visit(it.directory, it.name, it.inode, it.until, it.threads);
