@@ -297,10 +297,10 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   }
 }
 
-std::uint64_t KernelCaches::tell(Attributes& attributes) {
+std::uint64_t KernelCaches::tell(Attributes& attributes, std::optional<std::uint64_t> i_size) {
   // The kernel discards no reply that instantiates the inode.
   const bool is_first = !is_known(attributes.inode) && context_.references.is_exact(attributes.inode);
-  const bool has_size = !context_.tracks_files || tell_size(attributes);
+  const bool has_size = !context_.tracks_files || tell_size(attributes, i_size);
   const std::uint64_t seconds = timeout(attributes.inode);
   if (links_.may_tell(attributes, is_first)) return has_size ? seconds : 0;
   context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode));
@@ -316,8 +316,10 @@ std::uint64_t KernelCaches::timeout(BlockNo inode) {
   return (file && file->handles().pending_writes != 0) || leases_.in_doubt(inode) ? 0 : kForeverSeconds;
 }
 
-/// Returns false if the kernel must not cache the reply.
-bool KernelCaches::tell_size(Attributes& attributes) {
+/// Returns false if the kernel must not cache the reply. stat(2) shows the reply's size even if the kernel discards it
+/// (fuse_do_getattr()), but a page fault past i_size gets SIGBUS (filemap_fault()). So a growth stays hidden until
+/// i_size has it.
+bool KernelCaches::tell_size(Attributes& attributes, std::optional<std::uint64_t> i_size) {
   std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
   if (!known) {
     known = std::make_shared<KnownToKernel>();
@@ -325,21 +327,19 @@ bool KernelCaches::tell_size(Attributes& attributes) {
     known->permissions = permissions_of(attributes);
   }
   KernelSize& size = known->size;
-  if (!S_ISREG(attributes.mode) || size.is_harmless(attributes.size_bytes)) {
-    known->permissions = permissions_of(attributes);
-    return true;
-  }
-  const std::shared_ptr<CachedFile> file = known->file.lock();
+  const bool is_harmless = !S_ISREG(attributes.mode) || size.is_harmless(attributes.size_bytes);
+  const std::shared_ptr<CachedFile> file = is_harmless ? nullptr : known->file.lock();
   const bool is_open = file && file->handles().all > file->handles().opening;
-  if (is_open && attributes.size_bytes > size.expected() && size.is_harmless(size.expected())) {
-    // The write has not returned yet. An application that is shown its size could not map the new bytes.
-    attributes.size_bytes = size.expected();
-  } else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) &&
-             !size.is_changing()) {
+  std::uint64_t mappable = attributes.size_bytes;
+  if (is_harmless)
+    known->permissions = permissions_of(attributes);
+  else if (is_open && mappable > size.expected() && size.is_harmless(size.expected()))
+    mappable = size.expected();  // the write has not returned yet
+  else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) && !size.is_changing())
     size.will_instantiate(attributes.size_bytes);
-  }
-  // After that invalidation stat(2) shows the reply, and the kernel discards it (fuse_change_attributes()).
-  return false;
+  // This cannot change i_size. If that has moved since the look, the kernel discards the reply.
+  if (i_size) mappable = std::min(mappable, std::max(*i_size, size.low()));
+  return std::exchange(attributes.size_bytes, mappable) == mappable && is_harmless;
 }
 
 void KernelCaches::note_created(const Attributes& attributes, BlockNo directory) {

@@ -86,8 +86,8 @@ class KernelCaches final : public PeerListener {
   /// for a GETATTR with a handle, which may come from lseek(2).
   Task<Result<Attributes>> prepare(Attributes attributes, bool may_hold_inode_lock);
   /// Returns the attribute timeout in seconds for such a reply, which is sent without suspending after the attributes
-  /// were read. It makes sure that the reply does not change i_size.
-  std::uint64_t tell(Attributes& attributes);
+  /// were read. It makes sure that the reply does not change i_size. `i_size` is from SizeSync::look().
+  std::uint64_t tell(Attributes& attributes, std::optional<std::uint64_t> i_size = {});
   /// A moment at which attributes were read.
   using Stamp = std::uint64_t;
   Stamp now() const { return context_.filesystem->glocks().invalidations(); }
@@ -107,7 +107,7 @@ class KernelCaches final : public PeerListener {
   KnownToKernel* find(BlockNo inode) const;
   Task<void> repeat_prunes();
   bool evict_idle(BlockNo inode);
-  bool tell_size(Attributes& attributes);
+  bool tell_size(Attributes& attributes, std::optional<std::uint64_t> i_size);
   std::uint64_t timeout(BlockNo inode);
   /// If the lookup count is not exact, the kernel may instantiate the inode from an outdated reply at any time.
   void lose_size_after_crash(BlockNo inode);

@@ -42,8 +42,7 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   }
   Result<Attributes> attributes = co_await context_.operations().attributes.get(inode);
   const bool has_handle = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
-  // stat(2) shows the reply's size even if the kernel discards it (fuse_do_getattr()), but a page fault past i_size
-  // gets SIGBUS (filemap_fault()). So a growth stays hidden until i_size has it. No stat(2) passes a handle.
+  // No stat(2) passes a handle.
   const auto file = attributes && !is_own && !has_handle && caches.tracks_files() ? caches.active_file(inode) : nullptr;
   std::optional<std::uint64_t> i_size;
   if (file && file->size().may_lag_behind(attributes->size_bytes, request.header().pid)) {
@@ -53,13 +52,7 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   if (attributes && !is_own && caches.needs_preparing(*attributes))
     attributes = co_await caches.prepare(*attributes, has_handle);
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes)};
-  if (i_size) i_size = std::max(*i_size, file->known().size.low());
-  // This cannot change i_size. If that has moved since the look, the kernel discards the reply.
-  if (i_size && *i_size < attributes->size_bytes) {
-    attributes->size_bytes = *i_size;
-    validity.attributes_seconds = 0;
-  }
+  const Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes, i_size)};
   request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, validity));
 }
 
