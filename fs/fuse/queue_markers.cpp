@@ -32,7 +32,7 @@ Task<void> QueueMarkers::pass_queue() {
   const Mutex::Guard turn = co_await sending_.lock();
   while (!has_passed()) {
     co_await context_.executor.sleep_for(kBetweenMarkers);
-    if (!has_passed() && context_.control.reaches_mount()) co_await send();
+    if (!has_passed() && context_.control.reaches_mount() && context_.executor.now() >= next_attempt_) co_await send();
   }
   --waiters_;
 }
@@ -42,8 +42,9 @@ Task<void> QueueMarkers::pass_queue() {
 Task<void> QueueMarkers::send() {
   const auto now = std::chrono::duration_cast<std::chrono::milliseconds>(context_.executor.now().time_since_epoch());
   last_sent_ = std::max<std::uint64_t>(last_sent_ + 1, now.count());
-  // After a failure a free slot is the only proof.
-  static_cast<void>(co_await context_.control.read_ahead({.node = kNode}, last_sent_ * context_.control.page_bytes()));
+  // After a failure a free slot is the only proof, until the next attempt.
+  if (!co_await context_.control.read_ahead({.node = kNode}, last_sent_ * context_.control.page_bytes()))
+    next_attempt_ = context_.executor.now() + CacheContext::kBetweenRetries;
 }
 
 /// Other processes can name the file too: by a forged file handle, or as an on-access scanner.

@@ -35,6 +35,7 @@ class QueueMarkers {
   RequestContext& context_;
   std::size_t waiters_ = 0;
   Mutex sending_;
+  Time next_attempt_{};
   std::uint64_t last_sent_ = 0;
   std::uint64_t last_arrived_ = 0;
 };

@@ -12,13 +12,6 @@ constexpr Duration kBetweenLooks = std::chrono::milliseconds(10);
 
 /// From this version on the kernel makes no copies, and may not start the write-back either.
 constexpr std::uint32_t kMinorOfLinux616 = 44;
-
-std::uint64_t background_arrivals(const FrontCounters& counters) {
-  std::uint64_t sum = 0;
-  for (std::uint32_t opcode = 0; opcode < counters.requests.size(); ++opcode)
-    if (is_background(opcode)) sum += counters.requests[opcode];
-  return sum;
-}
 }  // namespace
 
 bool StandInSync::has_incarnation() const {
@@ -104,14 +97,9 @@ Task<void> StandInSync::pass_inode_lock(BlockNo inode) {
   dispatcher_.background_requests().changed.notify_all();
 }
 
-/// The kernel fills a free slot at once, so a free slot proves that nothing is queued. Requests that get their replies
-/// during this call still count, because their successors have not been read.
+/// The kernel fills a free slot at once, so a free slot proves that nothing is queued. A delayed reply keeps its slot.
 bool StandInSync::receive_and_find_free_slot() {
-  if (dispatcher_.has_delayed_replies()) return false;
-  const std::size_t running = dispatcher_.background_requests().size();
-  const std::uint64_t arrivals = background_arrivals(context_.counters);
-  context_.caches.context().receive_requests();
-  return running + (background_arrivals(context_.counters) - arrivals) < context_.settings.background_requests;
+  return !dispatcher_.has_delayed_replies() && context_.caches.context().receive_requests();
 }
 
 /// Returns when the server has read all requests that the kernel has queued by now. Busy applications may never leave
