@@ -3,7 +3,6 @@
 #include <array>
 #include <atomic>
 #include <csignal>
-#include <cstring>
 
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -37,16 +36,20 @@ constexpr KernelControl::Target kRootTarget{.node = FUSE_ROOT_ID, .generation = 
 /// In place of open flags: the call gets the file that stays open between calls.
 constexpr int kKeptFile = -1;
 
-int error_of(long result) {
-  return result < 0 ? errno : 0;
-}
-
 bool has_exited(std::uint32_t thread) {
   return kill(static_cast<pid_t>(thread), 0) != 0 && errno == ESRCH;
 }
 
 Result<> result_of(int error) {
   return error == 0 ? Result<>{} : fail(error);
+}
+
+/// A LinuxControl::Function whose requests count as the server's own.
+auto on_mount(std::shared_ptr<OwnMount> mount, auto function) {
+  return [mount = std::move(mount), function = std::move(function)](FileDescriptor& closed_later) {
+    const OwnMount::Calling calling(*mount, KernelControl::Origin::other_call);
+    return function(*mount, closed_later);
+  };
 }
 
 /// ECHILD: corral-probe could not fork.
@@ -63,12 +66,12 @@ Task<void> start_when_permitted(Executor& executor, PageProbe& probe, const bool
 }  // namespace
 
 struct LinuxControl::Call {
-  Call(Executor& executor, bool system_call) : is_system_call(system_call), outcome(executor) {}
-  void end(const Outcome& with) {
-    if (!outcome.is_set()) outcome.set(with);
+  Call(Executor& executor, bool system_call) : is_system_call(system_call), has_returned(executor) {}
+  void end(bool returned) {
+    if (!has_returned.is_set()) has_returned.set(returned);
   }
   const bool is_system_call;
-  Completion<Outcome> outcome;
+  Completion<bool> has_returned;  ///< false if it is abandoned
 };
 
 /// The root or a regular file, opened once for many calls. Only the loop's thread refers to this object. The file is
@@ -133,73 +136,69 @@ LinuxControl::~LinuxControl() {
   fuse_device_.close();
 }
 
-Task<LinuxControl::Outcome> LinuxControl::run(HelperThreads& threads, std::uint64_t node,
-                                              std::function<Outcome()> function, bool is_system_call) {
-  if (stopped_) co_return Outcome{.error = ENOTCONN};
+template <class T>
+Task<Result<T>> LinuxControl::run(HelperThreads& threads, std::uint64_t node, Function<T> function,
+                                  bool is_system_call) {
+  if (stopped_) co_return fail(ENOTCONN);
   const auto call = std::make_shared<Call>(loop_.executor(), is_system_call);
+  const auto result = std::make_shared<Result<T>>();
   calls_.insert(call);
   const auto tell = [observer = std::weak_ptr(observer_), node](bool begins) {
     if (const auto alive = observer.lock(); alive && node != 0) (*alive)(node, begins);
   };
   tell(true);
-  threads.start([&mailbox = mailbox_, call = call, function = std::move(function), tell]() mutable {
-    Outcome outcome = function();
-    function = nullptr;
-    const std::function<void()> clean_up = std::exchange(outcome.clean_up, nullptr);
-    mailbox.post([call = std::move(call), outcome, tell, is_done = !clean_up] {
+  threads.start([&mailbox = mailbox_, call = call, result, function = std::move(function), tell]() mutable {
+    FileDescriptor closed_later;
+    *result = std::exchange(function, nullptr)(closed_later);
+    mailbox.post([call = std::move(call), tell, is_done = !closed_later] {
       if (is_done) tell(false);
-      call->end(outcome);
+      call->end(true);
     });
-    if (!clean_up) return;
-    clean_up();
+    if (!closed_later) return;
+    closed_later = FileDescriptor();
     mailbox.post([tell] { tell(false); });
   });
-  const Outcome outcome = co_await call->outcome.wait();
+  const bool has_returned = co_await call->has_returned.wait();
   calls_.erase(call);
-  co_return outcome;
+  co_return has_returned ? std::move(*result) : fail(ENOTCONN);
 }
 
-Task<LinuxControl::Outcome> LinuxControl::run_until_not_refused(HelperThreads& threads, std::uint64_t node,
-                                                                std::function<Outcome()> function) {
+template <class T>
+Task<Result<T>> LinuxControl::run_until_not_refused(HelperThreads& threads, std::uint64_t node, Function<T> function) {
   constexpr Duration kLongestPause = std::chrono::milliseconds(100);
   const std::uint64_t abandons = abandons_;
   for (Duration pause = std::chrono::milliseconds(1); abandons == abandons_;
        pause = std::min(2 * pause, kLongestPause)) {
-    const Outcome outcome = co_await run(threads, node, function, true);
-    if (!is_lack_of_resources(outcome.error)) co_return outcome;
-    if (outcome.error == ECHILD) ++refusals.tasks;
-    if (outcome.error == EMFILE || outcome.error == ENFILE) ++refusals.descriptors;
+    Result<T> result = co_await run(threads, node, function);
+    const int error = result ? 0 : result.error().code();
+    if (!is_lack_of_resources(error)) co_return result;
+    if (error == ECHILD) ++refusals.tasks;
+    if (error == EMFILE || error == ENFILE) ++refusals.descriptors;
     co_await loop_.executor().sleep_for(pause);
   }
-  co_return Outcome{.error = ENOTCONN};
-}
-
-std::function<LinuxControl::Outcome()> LinuxControl::on_mount(std::function<Outcome(OwnMount&)> function) const {
-  return [mount = mount_, function = std::move(function)] {
-    const OwnMount::Calling calling(*mount, Origin::other_call);
-    return function(*mount);
-  };
+  co_return fail(ENOTCONN);
 }
 
 void LinuxControl::abandon_system_calls() {
   ++abandons_;
   for (const auto& call : calls_)
-    if (call->is_system_call) call->end({.error = ENOTCONN});
+    if (call->is_system_call) call->end(false);
 }
 
 void LinuxControl::stop() {
   if (std::exchange(stopped_, true)) return;
   for (const auto& call : calls_)
-    call->end({.error = ENOTCONN});
+    call->end(false);
   fuse_device_.close();
 }
 
-Task<LinuxControl::Outcome> LinuxControl::notify(std::uint64_t node, std::function<int(const KernelEnd&)> send) {
-  const auto call = [&cloned = fuse_device_, send = std::move(send)] {
+/// Returns an errno value.
+Task<int> LinuxControl::notify(std::uint64_t node, std::function<int(const KernelEnd&)> send) {
+  const auto call = [&cloned = fuse_device_, send = std::move(send)](FileDescriptor&) {
     const std::shared_ptr<const FuseDevice> device = cloned.borrow();
-    return Outcome{.error = device ? send(*device) : ENODEV};
+    return device ? send(*device) : ENODEV;
   };
-  return run(notifiers_, node, call, false);
+  co_return (co_await run<int>(notifiers_, node, call, false)).value_or(ENOTCONN);
 }
 
 Task<void> LinuxControl::invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) {
@@ -219,12 +218,12 @@ Task<void> LinuxControl::invalidate_pages(std::uint64_t node, std::vector<ByteRa
 /// at least one byte. A real byte could land on a page that an application has changed meanwhile, so the byte is at an
 /// invalid address: the copy fails with EFAULT, and the page stays as it is.
 Task<bool> LinuxControl::raise_size(std::uint64_t node, std::uint64_t size) {
-  const Outcome outcome = co_await notify(node, [node, size](const KernelEnd& kernel) {
+  const int error = co_await notify(node, [node, size](const KernelEnd& kernel) {
     fuse_notify_store_out out{.nodeid = node, .offset = size - 1, .size = 1, .padding = 0};
     const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {nullptr, 1}}};
     return kernel.notify(FUSE_NOTIFY_STORE, parts);
   });
-  co_return outcome.error != ENOENT;
+  co_return error != ENOENT;
 }
 
 Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector<std::string> names) {
@@ -261,28 +260,31 @@ Task<void> LinuxControl::prune_all(std::vector<std::uint64_t> nodes) {
 Task<void> LinuxControl::prune_together(std::vector<std::uint64_t> nodes) {
   const std::size_t count = nodes.size();
   if (has_prune_) {
-    const Outcome outcome = co_await notify(0, [nodes = std::move(nodes)](const KernelEnd& kernel) mutable {
+    const int error = co_await notify(0, [nodes = std::move(nodes)](const KernelEnd& kernel) mutable {
       protocol::NotifyPrune out{.count = static_cast<std::uint32_t>(nodes.size()), .padding = 0, .spare = 0};
       const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {nodes.data(), nodes.size() * sizeof(nodes[0])}}};
       return kernel.notify(protocol::kNotifyPrune, parts);
     });
-    has_prune_ = outcome.error != EINVAL;
+    has_prune_ = error != EINVAL;
     if (has_prune_) co_return;
   }
   unpruned_ += count;
   if (unpruned_ < kMostUnpruned || !reaches_mount_) co_return;
   unpruned_ = 0;
   // An abandoned call would let a second one start beside it.
-  co_await run(others_, 0, on_mount([](OwnMount& mount) { return outcome_of(mount.shrink()); }), false);
+  const auto shrink = [](OwnMount& mount, FileDescriptor&) { return mount.shrink(); };
+  static_cast<void>(co_await run<void>(others_, 0, on_mount(mount_, shrink), false));
 }
 
 Task<Result<>> LinuxControl::may_reach_mount(SuperblockName name) {
   CO_TRY_VOID(check_file_handles());
   const auto mount = std::make_shared<OwnMount>(std::move(name), fuse_device_);
-  const Outcome outcome =
-      co_await run_until_not_refused(others_, 0, [mount] { return outcome_of(mount->detached_mount()); });
-  if (outcome.error != 0) co_return fail(outcome.error, "a second mount by fsopen: {}", std::strerror(outcome.error));
-  co_return Result<>{};
+  const auto attempt = [mount](FileDescriptor&) -> Result<> {
+    TRY_VOID(mount->detached_mount());
+    return {};
+  };
+  const Result<> made = co_await run_until_not_refused<void>(others_, 0, attempt);
+  co_return made ? made : std::unexpected(made.error().within("a second mount by fsopen"));
 }
 
 Task<Result<>> LinuxControl::reach_mount(SuperblockName name) {
@@ -332,22 +334,23 @@ Task<void> LinuxControl::open_kept_file(KeptRef file, KeptRef root) {
   file->looks_asleep = 0;
   Result<std::shared_ptr<ParkedFile>> anchor = nullptr;
   if (root) anchor = co_await await_root(root);
-  Outcome outcome = outcome_of(anchor);
-  if (anchor) {
-    const auto open = [anchor = *anchor, is_root = !root, target = file->target, parked = file->parked,
-                       opener = file->opener](OwnMount& mount) {
-      const auto begin = [&opener] { *opener = static_cast<std::uint32_t>(gettid()); };
-      if (!is_root) begin();
-      const int flags = O_RDONLY | O_NONBLOCK | (target.direct ? O_DIRECT : 0);
-      Result<FileDescriptor> opened = is_root ? mount.open_root(begin) : mount.open(anchor.get(), target, flags);
-      *opener = 0;
-      const auto park = [&parked](int descriptor) { return outcome_of(parked->park(descriptor)); };
-      return call_and_close(std::move(opened), park, is_root);
-    };
-    outcome = co_await run_until_not_refused(others_, file->target.node, on_mount(open));
-  }
+  const auto open = [anchor = anchor.value_or(nullptr), is_root = !root, target = file->target, parked = file->parked,
+                     opener = file->opener](OwnMount& mount, FileDescriptor& closed_later) -> Result<> {
+    const auto begin = [&opener] { *opener = static_cast<std::uint32_t>(gettid()); };
+    if (!is_root) begin();
+    const int flags = O_RDONLY | O_NONBLOCK | (target.direct ? O_DIRECT : 0);
+    Result<FileDescriptor> opened = is_root ? mount.open_root(begin) : mount.open(anchor.get(), target, flags);
+    *opener = 0;
+    TRY(FileDescriptor descriptor, std::move(opened));
+    // A directory has no FLUSH, so its close cannot wait for a lock.
+    if (is_root) return parked->park(descriptor.get());
+    closed_later = std::move(descriptor);
+    return parked->park(closed_later.get());
+  };
+  Result<> opened = result_of(anchor ? 0 : anchor.error().code());
+  if (opened) opened = co_await run_until_not_refused<void>(others_, file->target.node, on_mount(mount_, open));
   // unblock_calls() may have opened the root meanwhile.
-  if (file->state == KeptFile::State::opening) file->end_open(outcome.error);
+  if (file->state == KeptFile::State::opening) file->end_open(opened ? 0 : opened.error().code());
 }
 
 /// A thread that lacks only a CPU, or a reply of this server, is not blocked. Only wchan shows a request that the
@@ -360,11 +363,11 @@ bool LinuxControl::is_asleep_elsewhere(const KeptFile& file) const {
 }
 
 Task<void> LinuxControl::keep_mount_busy() {
-  const auto call = [](OwnMount& mount) {
+  const auto call = [](OwnMount& mount, FileDescriptor&) {
     mount.keep_busy_during_opens();
-    return Outcome{};
+    return Result<>{};
   };
-  co_await run(peeks_, 0, on_mount(call), true);
+  static_cast<void>(co_await run<void>(peeks_, 0, on_mount(mount_, call)));
 }
 
 /// For an open that nobody waits for. `open` expires when that has returned.
@@ -404,41 +407,35 @@ Task<Result<std::shared_ptr<ParkedFile>>> LinuxControl::await_root(KeptRef root)
   co_return fail(error);
 }
 
-/// An O_PATH descriptor or a directory has no FLUSH, so its close cannot wait for a lock.
-LinuxControl::Outcome LinuxControl::call_and_close(Result<FileDescriptor> file, const FileCall& function,
-                                                   bool is_path) {
-  if (!file) return {.error = file.error().code()};
-  Outcome outcome = function(file->get());
-  if (!is_path)
-    outcome.clean_up = [last = std::make_shared<FileDescriptor>(*std::move(file))] { *last = FileDescriptor(); };
-  return outcome;
-}
-
-Task<LinuxControl::Outcome> LinuxControl::with_file(HelperThreads& threads, Target target, int open_flags,
-                                                    FileCall function) {
+template <class T>
+Task<Result<T>> LinuxControl::with_file(HelperThreads& threads, Target target, int flags,
+                                        std::function<Result<T>(int)> function) {
   if (target.descriptors == nullptr) {
     std::unique_ptr<Descriptors> for_this_call;
     target.descriptors = &for_this_call;
-    const Outcome outcome = co_await with_file(threads, target, open_flags, std::move(function));
+    Result<T> result = co_await with_file(threads, target, flags, std::move(function));
     for_this_call.reset();
     co_await await_closes();
-    co_return outcome;
+    co_return result;
   }
-  const Kept& kept = keep(target, open_flags == kKeptFile);
+  const Kept& kept = keep(target, flags == kKeptFile);
   // The owner may destroy `kept` during any wait.
   const KeptRef root = kept.root;
-  const KeptRef file = open_flags == kKeptFile ? kept.file : nullptr;
-  Result<std::shared_ptr<ParkedFile>> parked = file ? file->parked : nullptr;
-  if (!file)
-    parked = co_await await_root(root);
-  else if (const int error = co_await await_open(file, root); error != 0)
-    parked = fail(error);
-  if (!parked) co_return outcome_of(parked);
-  const auto call = [parked = *parked, target, open_flags, function = std::move(function)](OwnMount& mount) {
-    return call_and_close(open_flags == kKeptFile ? parked->borrow() : mount.open(parked.get(), target, open_flags),
-                          function, open_flags == O_PATH);
+  const KeptRef file = flags == kKeptFile ? kept.file : nullptr;
+  std::shared_ptr<ParkedFile> parked = file ? file->parked : nullptr;
+  if (file) {
+    CO_TRY_VOID(result_of(co_await await_open(file, root)));
+  } else {
+    CO_TRY(parked, co_await await_root(root));
+  }
+  const auto call = [parked, target, flags, function](OwnMount& mount, FileDescriptor& closed_later) -> Result<T> {
+    TRY(FileDescriptor opened, flags == kKeptFile ? parked->borrow() : mount.open(parked.get(), target, flags));
+    // An O_PATH descriptor has no FLUSH, so its close cannot wait for a lock.
+    if (flags == O_PATH) return function(opened.get());
+    closed_later = std::move(opened);
+    return function(closed_later.get());
   };
-  co_return co_await run_until_not_refused(threads, target.node, on_mount(call));
+  co_return co_await run_until_not_refused<T>(threads, target.node, on_mount(mount_, call));
 }
 
 Task<void> LinuxControl::open_ahead(Target target) {
@@ -448,23 +445,19 @@ Task<void> LinuxControl::open_ahead(Target target) {
 }
 
 Task<Result<KernelControl::Seen>> LinuxControl::peek(Target target) {
-  const Outcome outcome = co_await with_file(peeks_, target, O_PATH, [](int file) {
+  return with_file<Seen>(peeks_, target, O_PATH, [](int file) -> Result<Seen> {
     struct statx found{};
-    const int error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found));
-    return Outcome{.error = error,
-                   .seen = {found.stx_size, {found.stx_mode, found.stx_uid, found.stx_gid}, found.stx_nlink}};
+    if (statx(file, "", AT_EMPTY_PATH | AT_STATX_DONT_SYNC, STATX_BASIC_STATS, &found) != 0) return fail(errno);
+    return Seen{found.stx_size, {found.stx_mode, found.stx_uid, found.stx_gid}, found.stx_nlink};
   });
-  if (outcome.error != 0) co_return fail(outcome.error);
-  co_return outcome.seen;
 }
 
 Task<Result<>> LinuxControl::refresh(Target target) {
-  const Outcome outcome = co_await with_file(others_, target, O_PATH, [mount = mount_](int file) {
+  return with_file<void>(others_, target, O_PATH, [mount = mount_](int file) {
     const OwnMount::Calling calling(*mount, Origin::refresh);
     struct statx found{};
-    return Outcome{.error = error_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found))};
+    return result_of(statx(file, "", AT_EMPTY_PATH | AT_STATX_FORCE_SYNC, STATX_SIZE, &found) != 0 ? errno : 0);
   });
-  co_return result_of(outcome.error);
 }
 
 Task<Result<>> LinuxControl::lock_inode(Target target) {
@@ -472,32 +465,25 @@ Task<Result<>> LinuxControl::lock_inode(Target target) {
   co_await barrier_turns_.acquire();
   const Mutex::Guard turn(&barrier_turns_);
   if (abandons != abandons_) co_return fail(ENOTCONN);
-  const Outcome outcome =
-      co_await with_file(barriers_, target, O_PATH, [mount = mount_, &call = barrier_call_](int file) {
-        const OwnMount::Calling calling(*mount, Origin::lock_inode);
-        return Outcome{.error = call.make(file)};
-      });
-  co_return result_of(outcome.error == kBarrierReply ? 0 : outcome.error);
+  co_return co_await with_file<void>(barriers_, target, O_PATH, [mount = mount_, &call = barrier_call_](int file) {
+    const OwnMount::Calling calling(*mount, Origin::lock_inode);
+    const int error = call.make(file);
+    return result_of(error == kBarrierReply ? 0 : error);
+  });
 }
 
 Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
   const auto length = static_cast<off_t>(end > std::uint64_t{INT64_MAX} ? 0 : end);
-  const Outcome outcome = co_await with_file(others_, target, kKeptFile, [length](int file) {
+  return with_file<void>(others_, target, kKeptFile, [length](int file) {
     constexpr unsigned kAndWait = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WRITE | SYNC_FILE_RANGE_WAIT_AFTER;
-    return Outcome{.error = error_of(sync_file_range(file, 0, length, kAndWait))};
+    return result_of(sync_file_range(file, 0, length, kAndWait) != 0 ? errno : 0);
   });
-  co_return result_of(outcome.error);
 }
 
 Task<Result<bool>> LinuxControl::look_at_page(Target target, std::uint64_t offset, bool drop_first) {
   if (target.direct) co_return fail(EOPNOTSUPP);
-  const auto look = [probe = probe_, offset, drop_first](int file) {
-    const Result<bool> uptodate = probe->look(file, offset, drop_first);
-    return Outcome{.error = uptodate ? 0 : uptodate.error().code(), .uptodate = uptodate.value_or(false)};
-  };
-  const Outcome outcome = co_await with_file(others_, target, kKeptFile, look);
-  if (outcome.error != 0) co_return fail(outcome.error);
-  co_return outcome.uptodate;
+  const auto look = [probe = probe_, offset, drop_first](int file) { return probe->look(file, offset, drop_first); };
+  co_return co_await with_file<bool>(others_, target, kKeptFile, look);
 }
 
 Task<Result<bool>> LinuxControl::is_uptodate(Target target, std::uint64_t offset) {
@@ -510,13 +496,9 @@ Task<Result<bool>> LinuxControl::drop_if_unused(Target target, std::uint64_t off
 }
 
 Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, ByteRange range) {
-  const auto drop = [probe = probe_, range, direct = target.direct](int file) {
-    const Result<PagesLeft> left = direct ? PageProbe::drop_and_count(file, range) : probe->drop_unused(file, range);
-    return Outcome{.error = left ? 0 : left.error().code(), .left = left.value_or(PagesLeft::none)};
-  };
-  const Outcome outcome = co_await with_file(others_, target, kKeptFile, drop);
-  if (outcome.error != 0) co_return fail(outcome.error);
-  co_return outcome.left;
+  return with_file<PagesLeft>(others_, target, kKeptFile, [probe = probe_, range, direct = target.direct](int file) {
+    return direct ? PageProbe::drop_and_count(file, range) : probe->drop_unused(file, range);
+  });
 }
 
 /// The kernel waits for the copies in the whole range of the call, and then sends a READ for the first segment. The
@@ -525,40 +507,38 @@ Task<Result<KernelControl::PagesLeft>> LinuxControl::drop_unused(Target target, 
 Task<Result<>> LinuxControl::pass_copies(Target target, std::uint64_t end) {
   const auto running = std::make_shared<char>();
   if (mount_) opening_.spawn(keep_mount_busy_later(running));
-  const Outcome outcome = co_await with_file(others_, target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
+  co_return co_await with_file<void>(others_, target, O_RDONLY | O_NONBLOCK | O_DIRECT, [end](int file) {
     static std::array<char, std::size_t{1} << 20> buffer;
     const std::vector<iovec> segments(IOV_MAX, iovec{buffer.data(), buffer.size()});
     for (std::uint64_t offset = 0; offset < end; offset += IOV_MAX * buffer.size()) {
-      const int error = error_of(preadv(file, segments.data(), IOV_MAX, static_cast<off_t>(offset)));
-      if (error != EIO) return Outcome{.error = error != 0 ? error : EPROTO};
+      const int error = preadv(file, segments.data(), IOV_MAX, static_cast<off_t>(offset)) < 0 ? errno : EPROTO;
+      if (error != EIO) return result_of(error);
     }
-    return Outcome{};
+    return Result<>{};
   });
-  co_return result_of(outcome.error);
 }
 
 Task<Result<>> LinuxControl::read_ahead(Target target, std::uint64_t offset) {
-  const Outcome outcome = co_await with_file(others_, target, kKeptFile, [offset](int file) {
-    return Outcome{.error = posix_fadvise(file, static_cast<off_t>(offset), 1, POSIX_FADV_WILLNEED)};
+  return with_file<void>(others_, target, kKeptFile, [offset](int file) {
+    return result_of(posix_fadvise(file, static_cast<off_t>(offset), 1, POSIX_FADV_WILLNEED));
   });
-  co_return result_of(outcome.error);
 }
 
 Task<void> LinuxControl::await_closes() {
-  if (mount_) co_await run(closer_, 0, [] { return Outcome{}; }, true);
+  if (mount_) static_cast<void>(co_await run<void>(closer_, 0, [](FileDescriptor&) { return Result<>{}; }));
 }
 
 Task<Result<>> LinuxControl::unblock_calls() {
   if (mount_ && mount_->is_mounting_without_root()) co_return fail(EDEADLK, "an on-access scanner blocks the root");
   const KeptRef root = root_.lock();
   if (!root || root->state != KeptFile::State::opening) co_return Result<>{};
-  const auto open = [parked = root->parked](OwnMount& mount) {
-    const Result<FileDescriptor> opened = mount.open_visible_root();
-    return opened ? outcome_of(parked->park(opened->get())) : outcome_of(opened);
+  const auto open = [parked = root->parked](OwnMount& mount, FileDescriptor&) -> Result<> {
+    TRY(const FileDescriptor opened, mount.open_visible_root());
+    return parked->park(opened.get());
   };
-  const Outcome outcome = co_await run_until_not_refused(others_, root->target.node, on_mount(open));
+  const Result<> opened = co_await run_until_not_refused<void>(others_, root->target.node, on_mount(mount_, open));
   if (root->state != KeptFile::State::opening) co_return Result<>{};
-  if (outcome.error != 0) co_return fail(outcome.error, "opening the mount point: {}", std::strerror(outcome.error));
+  if (!opened) co_return std::unexpected(opened.error().within("opening the mount point"));
   root->end_open(0);
   co_return Result<>{};
 }
@@ -579,31 +559,26 @@ void LinuxControl::note_own_request(std::uint32_t thread, bool is_pending) {
 }
 
 Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::uint32_t> threads) {
-  const auto found = std::make_shared<std::vector<std::uint32_t>>(std::move(threads));
-  const auto look = [found] {
-    std::erase_if(*found, [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_fuse(thread); });
-    return Outcome{};
+  const auto look = [found = std::move(threads)](FileDescriptor&) mutable {
+    std::erase_if(found, [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_fuse(thread); });
+    return found;
   };
-  const Outcome outcome = co_await run(others_, 0, look, true);
-  // The thread of an abandoned call still uses the list.
-  if (outcome.error != 0) co_return std::vector<std::uint32_t>();
-  co_return std::move(*found);
+  co_return (co_await run<std::vector<std::uint32_t>>(others_, 0, look)).value_or(std::vector<std::uint32_t>());
 }
 
 Task<bool> LinuxControl::checks_to_change(std::uint32_t thread) {
-  const auto look = [thread] { return Outcome{.error = corral::checks_to_change(thread) ? 0 : ENOENT}; };
-  co_return (co_await run(others_, 0, look, true)).error == 0;
+  const auto look = [thread](FileDescriptor&) { return corral::checks_to_change(thread); };
+  co_return (co_await run<bool>(others_, 0, look)).value_or(false);
 }
 
 Task<std::vector<std::byte>> LinuxControl::read_source(WritePart write) {
-  const auto bytes = std::make_shared<std::vector<std::byte>>(write.part.end - write.part.begin);
-  const auto read = [write, bytes] {
+  const auto read = [write](FileDescriptor&) {
+    std::vector<std::byte> bytes(write.part.end - write.part.begin);
     const std::uint64_t length = write.request.end - write.request.begin;
-    const bool found = read_write_source(write.thread, write.request.begin, length, write.part.begin, *bytes);
-    return Outcome{.error = found ? 0 : ENOENT};
+    if (!read_write_source(write.thread, write.request.begin, length, write.part.begin, bytes)) bytes.clear();
+    return bytes;
   };
-  if ((co_await run(others_, 0, read, true)).error != 0) co_return std::vector<std::byte>();
-  co_return std::move(*bytes);
+  co_return (co_await run<std::vector<std::byte>>(others_, 0, read)).value_or(std::vector<std::byte>());
 }
 
 std::optional<std::chrono::nanoseconds> LinuxControl::cpu_time_if_runnable(std::uint32_t thread) const {

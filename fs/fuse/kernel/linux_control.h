@@ -81,25 +81,19 @@ class LinuxControl final : public KernelControl {
   struct Kept;
   struct KeptFile;
   using KeptRef = std::shared_ptr<KeptFile>;
-  /// What a call returns: an errno value, and what it has read.
-  struct Outcome {
-    int error = 0;
-    Seen seen{};
-    bool uptodate = false;
-    PagesLeft left = PagesLeft::none;
-    /// Runs after the outcome is delivered. Before Linux 5.16 close(2) takes the inode lock (fuse_flush()).
-    std::function<void()> clean_up{};
-  };
-  using FileCall = std::function<Outcome(int file)>;
+  /// Runs on a helper thread. `closed_later` is closed after the result is delivered, because before Linux 5.16
+  /// close(2) takes the inode lock (fuse_flush()).
+  template <class T>
+  using Function = std::function<Result<T>(FileDescriptor& closed_later)>;
 
   /// `node` is 0 for a call about the whole mount.
-  Task<Outcome> run(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function, bool is_system_call);
-  Task<Outcome> run_until_not_refused(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function);
-  Task<Outcome> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
-  static Outcome outcome_of(const auto& result) { return {.error = result ? 0 : result.error().code()}; }
-  std::function<Outcome()> on_mount(std::function<Outcome(OwnMount&)> function) const;
-  Task<Outcome> with_file(HelperThreads& threads, Target target, int open_flags, FileCall function);
-  static Outcome call_and_close(Result<FileDescriptor> file, const FileCall& function, bool is_path);
+  template <class T>
+  Task<Result<T>> run(HelperThreads& threads, std::uint64_t node, Function<T> function, bool is_system_call = true);
+  template <class T>
+  Task<Result<T>> run_until_not_refused(HelperThreads& threads, std::uint64_t node, Function<T> function);
+  template <class T>
+  Task<Result<T>> with_file(HelperThreads& threads, Target target, int flags, std::function<Result<T>(int)> function);
+  Task<int> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
 
   const Kept& keep(Target target, bool with_file);
   Task<void> open_kept_file(KeptRef file, KeptRef root);
