@@ -23,10 +23,10 @@ Task<Result<>> FileChange::begin() {
     data_.release();
     if (file_->remote_lowerings().are_expected()) co_await file_->remote_lowerings().outwait(nullptr);
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
-    CO_TRY(data_, co_await file_->own_data());
+    CO_TRY(data_, co_await file_->lock_data());
     if (volume.try_change()) break;
   }
-  revocations_ = file_->revocations();
+  data_demotions_ = file_->data_demotions();
   co_return Result<>{};
 }
 
@@ -51,19 +51,19 @@ Task<Result<std::uint64_t>> FileChange::begin_truncate(std::uint64_t size) {
     if (!volume.try_change()) CO_TRY_VOID(co_await volume.change());
     const Time still_pinned = executor.now() + Shrinks::kLongestPin / 2;
     CO_TRY_VOID(co_await prepare_others(size));
-    CO_TRY(data_, co_await file_->own_data());
+    CO_TRY(data_, co_await file_->lock_data());
     const bool relies_on_limit = prepared_ != 0 || (gate_.is_linked() && file_->handles().pending_writes != 0);
     if (volume.try_change() && (!relies_on_limit || executor.now() < still_pinned)) break;
     data_.release();
     co_await undo_preparation();
   }
-  revocations_ = file_->revocations();
+  data_demotions_ = file_->data_demotions();
   CO_TRY(const Attributes attributes, co_await file_->attributes());
   co_return attributes.size_bytes;
 }
 
 Task<void> FileChange::undo_preparation() {
-  if (prepared_ != 0) co_await file_->announce(FileNotice::Kind::truncated, 0, std::exchange(prepared_, 0));
+  if (prepared_ != 0) co_await file_->send_notice(FileNotice::Kind::truncated, 0, std::exchange(prepared_, 0));
   if (!gate_.is_linked()) co_return;
   holder_->yields = false;
   co_await file_->lock().wait_until_unpinned(*holder_);
@@ -74,7 +74,7 @@ Task<void> FileChange::undo_preparation() {
 /// this node must be able to give it up until the reply.
 Task<Result<>> FileChange::prepare_others(std::uint64_t size) {
   const WaitScope waiting(WaitKind::locks);
-  CO_TRY(const NodeSet nodes, co_await file_->possible_audience());
+  CO_TRY(const NodeSet nodes, co_await file_->nodes_to_notify());
   const bool has_writes = file_->handles().pending_writes != 0;
   if ((nodes == 0 && !has_writes) || !file_->context().control.reaches_mount()) co_return Result<>{};
   if (holder_) {
@@ -122,10 +122,11 @@ Task<void> FileChange::publish() {
     data_.release();
     // The other nodes may need the data glock before they can acknowledge.
     file_->lock().set_continuation(std::nullopt);
-    co_await file_->announce(truncates_ ? FileNotice::Kind::truncated : FileNotice::Kind::grown, size.value_or(0),
-                             std::exchange(prepared_, 0));
+    co_await file_->send_notice(truncates_ ? FileNotice::Kind::truncated : FileNotice::Kind::grown, size.value_or(0),
+                                std::exchange(prepared_, 0));
     // The kernel zeroes pages from the old i_size on, where another node may have written by now.
-    if (holder_ && holder_->kind != InodeLock::Kind::write) grown_elsewhere_ |= revocations_ != file_->revocations();
+    if (holder_ && holder_->kind != InodeLock::Kind::write)
+      grown_elsewhere_ |= data_demotions_ != file_->data_demotions();
   }
   if (!holder_ || !std::exchange(grown_elsewhere_, false)) co_return;
   data_.release();
@@ -140,7 +141,6 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
   // A direct write drops its pages only after it has raised i_size (fuse_direct_write_iter() in Linux 7.3).
   std::optional<ByteRange> unasked =
       guarded ? std::nullopt : file_->pages().unasked(file_->known().size.expected(), end);
-  bool has_released = false;
   for (SizeSync& size = file_->size();;) {
     if (holder_) grown_elsewhere_ |= size.take_deferred_growth();
     if (new_size_ || prepared_ != 0 || (holder_ && grown_elsewhere_))
@@ -153,8 +153,8 @@ Task<void> FileChange::finish(std::uint64_t end, bool guarded, bool truncates_pa
       co_await file_->pages().outwait_padding_readers();
     else if (const std::optional<ByteRange> range = std::exchange(unasked, std::nullopt))
       co_await file_->pages().drop_unasked(*range, false);
-    else if (file_->must_release_mount() && !std::exchange(has_released, true))
-      co_await file_->release_mount_if_closing();
+    else if (descriptors_ && descriptors_->are_open())
+      co_await file_->descriptors().end_before_reply(std::move(descriptors_));
     else
       break;
   }
@@ -174,7 +174,7 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
   // The mutex's holder may wait for a READ, and that READ for the data glock.
   data_.release();
   co_await file_->size().outwait_overtaking();
-  if (file_->must_release_mount()) co_await file_->release_mount_if_closing();
+  co_await file_->descriptors().end_before_reply(std::move(descriptors_));
   KernelSize& kernel = file_->known().size;
   for (;;) {
     co_await file_->lock().wait_until_unpinned(*holder_);
@@ -203,7 +203,6 @@ Task<Result<Attributes>> FileChange::finish_with_attributes() {
 FileWrite::FileWrite(std::shared_ptr<CachedFile> the_file, What what)
     : FileChange(std::move(the_file), std::nullopt), what_(what) {
   const CacheContext& context = file().context();
-  file().note_use();
   if (context.tracks_files) former_eof_ = file().known().size.expected();
   ++file().handles().pending_writes;
   span_.range = context.pages_of(what.offset, what.bytes);
@@ -232,7 +231,7 @@ InodeLock::Holder FileWrite::as_holder(bool within_size) const {
           .locked_page =
               (what_.buffered && !fills_last_page) || may_lock_eof_page() ? std::optional(last_page) : std::nullopt,
           .offset = what_.buffered ? std::optional(what_.offset) : std::nullopt,
-          .shares = within_size && file().handles().parallel,
+          .shares = within_size && file().is_parallel(),
           .locks_eof_page = may_lock_eof_page()};
 }
 

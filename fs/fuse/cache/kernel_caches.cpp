@@ -21,7 +21,6 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
   co_await turns.acquire();
   co_await file->drop_pages();
   turns.release();
-  co_await file->release_mount_if_closing();
 }
 }  // namespace
 
@@ -73,12 +72,18 @@ Task<void> KernelCaches::stop() {
   co_await context_.join_work();
 }
 
+Task<void> KernelCaches::close_descriptors() {
+  for (const auto& [inode, file] : open_)
+    file->descriptors().close();
+  co_await context_.control.await_closes();
+}
+
 Task<void> KernelCaches::detach() {
   co_await stop();
   // No close(2) will do that for the files of this incarnation.
-  co_await context_.control.release_mount(KernelControl::kAllNodes);
+  co_await close_descriptors();
   for (const auto& [inode, file] : std::exchange(open_, {})) {
-    file->handles() = {};
+    file->set_handles({}, false);
     file->note_inode_glock_demoted();
     file->size().distrust_notices();
     file->known().size.lose_track(file->known().size.expected());
@@ -90,7 +95,6 @@ void KernelCaches::attach(Filesystem& filesystem) {
   CHECK_INVARIANT(context_.filesystem == nullptr && filesystem.glocks().clustered() == context_.shared);
   context_.filesystem = &filesystem;
   context_.cut_off = false;
-  context_.spawn(context_.control.release_mount(KernelControl::kAllNodes));
   demotions_ = 0;  // those of a lost incarnation were destroyed with it
   listen(true);
 }
@@ -159,7 +163,8 @@ std::shared_ptr<CachedFile> KernelCaches::tracked_file(BlockNo inode) {
 
 std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
   std::shared_ptr<CachedFile> added = file(inode);
-  if (added->handles().all++ == 0) {
+  added->count_open(1);
+  if (added->handles().all == 1) {
     open_.emplace(inode, added);
     added->size().distrust_notices();
     if (context_.references.take_doubt(inode)) {
@@ -167,13 +172,13 @@ std::shared_ptr<CachedFile> KernelCaches::add_handle(BlockNo inode) {
       context_.channel.invalidate_attributes(context_.numbers.to_node(inode));
     }
   }
-  added->note_use();
+  added->descriptors().note_open();
   return added;
 }
 
 void KernelCaches::remove_handle(CachedFile& file) {
-  file.note_release();
-  if (--file.handles().all != 0) return;
+  file.count_open(-1);
+  if (file.handles().all != 0) return;
   // A system call holds its file open, so every write has raised i_size by now.
   KernelSize& size = file.known().size;
   if (size.reply() == KernelSize::Reply::none && file.lock().holder() == nullptr) size.lock_was_taken(false);
@@ -263,9 +268,7 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   const WaitScope waiting(WaitKind::locks);
   const std::shared_ptr<CachedFile> stale = file(attributes.inode);
   if (stale->size().has_missed_notices()) {
-    const Result<> caught_up = co_await stale->size().catch_up();
-    co_await stale->release_mount_if_closing();
-    CO_TRY_VOID(caught_up);
+    CO_TRY_VOID(co_await stale->descriptors().during(stale->size().catch_up()));
     CO_TRY(attributes, co_await stale->attributes());
   }
   while (links_.is_correcting(attributes.inode)) {
@@ -284,10 +287,7 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   while (settles && size.is_settling() && co_await size.changed().wait_until(give_up)) {
   }
   // The kernel discards this reply if i_size was changed since it sent the request.
-  if (permissions_of(attributes) != stale->known().permissions) {
-    co_await size.refresh_attributes();
-    co_await stale->release_mount_if_closing();
-  }
+  if (permissions_of(attributes) != stale->known().permissions) co_await size.refresh_attributes();
   // tell() invalidates the attributes. Steady callers would make the kernel discard every reply that lowers i_size.
   for (;;) {
     CO_TRY(attributes, co_await stale->attributes());
@@ -297,10 +297,10 @@ Task<Result<Attributes>> KernelCaches::prepare(Attributes attributes, bool may_h
   }
 }
 
-std::uint64_t KernelCaches::tell(Attributes& attributes) {
+std::uint64_t KernelCaches::tell(Attributes& attributes, std::optional<std::uint64_t> i_size) {
   // The kernel discards no reply that instantiates the inode.
   const bool is_first = !is_known(attributes.inode) && context_.references.is_exact(attributes.inode);
-  const bool has_size = !context_.tracks_files || tell_size(attributes);
+  const bool has_size = !context_.tracks_files || tell_size(attributes, i_size);
   const std::uint64_t seconds = timeout(attributes.inode);
   if (links_.may_tell(attributes, is_first)) return has_size ? seconds : 0;
   context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode));
@@ -316,8 +316,10 @@ std::uint64_t KernelCaches::timeout(BlockNo inode) {
   return (file && file->handles().pending_writes != 0) || leases_.in_doubt(inode) ? 0 : kForeverSeconds;
 }
 
-/// Returns false if the kernel must not cache the reply.
-bool KernelCaches::tell_size(Attributes& attributes) {
+/// Returns false if the kernel must not cache the reply. stat(2) shows the reply's size even if the kernel discards it
+/// (fuse_do_getattr()), but a page fault past i_size gets SIGBUS (filemap_fault()). So a growth stays hidden until
+/// i_size has it.
+bool KernelCaches::tell_size(Attributes& attributes, std::optional<std::uint64_t> i_size) {
   std::shared_ptr<KnownToKernel>& known = known_[attributes.inode];
   if (!known) {
     known = std::make_shared<KnownToKernel>();
@@ -325,21 +327,19 @@ bool KernelCaches::tell_size(Attributes& attributes) {
     known->permissions = permissions_of(attributes);
   }
   KernelSize& size = known->size;
-  if (!S_ISREG(attributes.mode) || size.is_harmless(attributes.size_bytes)) {
-    known->permissions = permissions_of(attributes);
-    return true;
-  }
-  const std::shared_ptr<CachedFile> file = known->file.lock();
+  const bool is_harmless = !S_ISREG(attributes.mode) || size.is_harmless(attributes.size_bytes);
+  const std::shared_ptr<CachedFile> file = is_harmless ? nullptr : known->file.lock();
   const bool is_open = file && file->handles().all > file->handles().opening;
-  if (is_open && attributes.size_bytes > size.expected() && size.is_harmless(size.expected())) {
-    // The write has not returned yet. An application that is shown its size could not map the new bytes.
-    attributes.size_bytes = size.expected();
-  } else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) &&
-             !size.is_changing()) {
+  std::uint64_t mappable = attributes.size_bytes;
+  if (is_harmless)
+    known->permissions = permissions_of(attributes);
+  else if (is_open && mappable > size.expected() && size.is_harmless(size.expected()))
+    mappable = size.expected();  // the write has not returned yet
+  else if (!context_.channel.invalidate_attributes(context_.numbers.to_node(attributes.inode)) && !size.is_changing())
     size.will_instantiate(attributes.size_bytes);
-  }
-  // After that invalidation stat(2) shows the reply, and the kernel discards it (fuse_change_attributes()).
-  return false;
+  // This cannot change i_size. If that has moved since the look, the kernel discards the reply.
+  if (i_size) mappable = std::min(mappable, std::max(*i_size, size.low()));
+  return std::exchange(attributes.size_bytes, mappable) == mappable && is_harmless;
 }
 
 void KernelCaches::note_created(const Attributes& attributes, BlockNo directory) {

@@ -9,7 +9,6 @@
 /// cloned_device.h.
 #pragma once
 
-#include <map>
 #include <memory>
 #include <set>
 #include <string>
@@ -60,7 +59,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<PagesLeft>> drop_unused(Target target, ByteRange range) override;
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<Result<>> read_ahead(Target target, std::uint64_t offset) override;
-  Task<void> release_mount(std::uint64_t node) override;
+  Task<void> await_closes() override;
   Task<Result<>> unblock_calls() override;
   bool is_calling() const override { return !calls_.empty(); }
   Origin origin(std::uint32_t thread) const override;
@@ -79,29 +78,24 @@ class LinuxControl final : public KernelControl {
 
  private:
   struct Call;
+  struct Kept;
   struct KeptFile;
   using KeptRef = std::shared_ptr<KeptFile>;
-  /// What a call returns: an errno value, and what it has read.
-  struct Outcome {
-    int error = 0;
-    Seen seen{};
-    bool uptodate = false;
-    PagesLeft left = PagesLeft::none;
-    /// Runs after the outcome is delivered. Before Linux 5.16 close(2) takes the inode lock (fuse_flush()).
-    std::function<void()> clean_up{};
-  };
-  using FileCall = std::function<Outcome(int file)>;
+  /// Runs on a helper thread. `closed_later` is closed after the result is delivered, because before Linux 5.16
+  /// close(2) takes the inode lock (fuse_flush()).
+  template <class T>
+  using Function = std::function<Result<T>(FileDescriptor& closed_later)>;
 
   /// `node` is 0 for a call about the whole mount.
-  Task<Outcome> run(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function, bool is_system_call);
-  Task<Outcome> run_until_not_refused(HelperThreads& threads, std::uint64_t node, std::function<Outcome()> function);
-  Task<Outcome> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
-  Task<Outcome> with_handle(HelperThreads& threads, Target target, int open_flags, FileCall function,
-                            KeptRef root = nullptr);
-  Task<Outcome> with_kept_file(Target target, FileCall function);
-  static Outcome call_and_close(Result<FileDescriptor> file, const FileCall& function, bool is_path);
+  template <class T>
+  Task<Result<T>> run(HelperThreads& threads, std::uint64_t node, Function<T> function, bool is_system_call = true);
+  template <class T>
+  Task<Result<T>> run_until_not_refused(HelperThreads& threads, std::uint64_t node, Function<T> function);
+  template <class T>
+  Task<Result<T>> with_file(HelperThreads& threads, Target target, int flags, std::function<Result<T>(int)> function);
+  Task<int> notify(std::uint64_t node, std::function<int(const KernelEnd&)> send);
 
-  KeptRef kept_file(Target target);
+  const Kept& keep(Target target, bool with_file);
   Task<void> open_kept_file(KeptRef file, KeptRef root);
   Task<int> await_open(KeptRef file, KeptRef root);
   Task<void> keep_mount_busy();
@@ -138,9 +132,9 @@ class LinuxControl final : public KernelControl {
   HelperThreads peeks_;
   HelperThreads barriers_;
   HelperThreads others_;
-  HelperThreads closer_;                   ///< has one thread, so that the end of a call proves all earlier closes
-  std::map<std::uint64_t, KeptRef> kept_;  ///< by node, until release_mount()
-  std::set<KeptRef> opening_roots_;        ///< also those that release_mount() has dropped
+  HelperThreads closer_;          ///< has one thread, so that the end of a call proves all earlier closes
+  std::weak_ptr<KeptFile> root_;  ///< all Descriptors share it
+  std::set<Kept*> with_files_;    ///< the Descriptors that count towards most_held_descriptors_
   Scope opening_;
 };
 
