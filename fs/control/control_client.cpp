@@ -57,7 +57,7 @@ Result<nlohmann::json> exchange(const std::string& socket_path, const nlohmann::
   if (!socket) return failed(socket_path, errno);
   set_limits(socket.get(), limit);
   if (::connect(socket.get(), address.get(), address.length()) != 0) return failed(socket_path, errno);
-  const std::string line = request.dump(-1, ' ', false, nlohmann::json::error_handler_t::replace) + '\n';
+  const std::string line = json_line(request) + '\n';
   if (::send(socket.get(), line.data(), line.size(), MSG_NOSIGNAL) != static_cast<ssize_t>(line.size()))
     return failed(socket_path, errno);
   TRY(const std::string text, receive_line(socket.get(), socket_path, patience));

@@ -4,9 +4,7 @@
 #include <chrono>
 #include <string>
 
-#include <nlohmann/json.hpp>
-
-#include "base/result.h"
+#include "base/json_struct.h"
 
 namespace corral {
 
@@ -20,5 +18,14 @@ Result<nlohmann::json> ask_mount(const std::string& socket_path, const nlohmann:
 /// questions within `limit`. Ending this process takes the request back.
 Result<nlohmann::json> command_mount(const std::string& socket_path, const nlohmann::json& request,
                                      std::chrono::milliseconds limit);
+
+/// The reply as its struct from fs/control/reports/, or the request's error. EPROTO if the reply does not fit.
+template <class Reply>
+Result<Reply> reply_as(const Result<nlohmann::json>& reply) {
+  if (!reply) return std::unexpected(reply.error());
+  Result<Reply> decoded = decode<Reply>(*reply);
+  if (!decoded) return std::unexpected(decoded.error().within("the reply of the mount process is invalid"));
+  return decoded;
+}
 
 }  // namespace corral

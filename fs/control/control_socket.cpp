@@ -2,9 +2,9 @@
 
 #include <cstdlib>
 
-#include <nlohmann/json.hpp>
 #include <unistd.h>
 
+#include "base/json_struct.h"
 #include "fs/control/control_listener.h"
 
 namespace corral {
@@ -12,13 +12,8 @@ namespace corral {
 namespace {
 using nlohmann::json;
 
-std::string to_line(const json& answer) {
-  // Names on a volume may be any bytes.
-  return answer.dump(-1, ' ', false, json::error_handler_t::replace) + '\n';
-}
-
 std::string refusal(const std::string& message) {
-  return to_line({{"ok", false}, {"error", message}});
+  return json_line({{"ok", false}, {"error", message}}) + '\n';
 }
 }  // namespace
 
@@ -77,7 +72,7 @@ Task<void> ControlSocket::answer_to(std::string line, std::uint64_t client, std:
   }
   auto answer = co_await answer_(std::move(request), std::move(stop));
   if (answer) (*answer)["ok"] = true;
-  server_->answer(client, answer ? to_line(*answer) : refusal(answer.error().describe()));
+  server_->answer(client, answer ? json_line(*answer) + '\n' : refusal(answer.error().describe()));
 }
 
 }  // namespace corral

@@ -10,6 +10,7 @@
 #include <string>
 #include <vector>
 
+#include "base/json_struct.h"
 #include "fs/services/service.h"
 
 namespace corral {
@@ -23,6 +24,7 @@ struct ServiceReport {
   bool yields = false;         ///< the service was ordered to move away from there
   bool operator==(const ServiceReport&) const = default;
 };
+JSON_KEYS(ServiceReport, revision, state, doubt, pause, yields)
 
 struct NodeReport {
   std::string refusal{};          ///< why the node starts no service
@@ -30,6 +32,7 @@ struct NodeReport {
   std::map<std::string, ServiceReport> services{};
   bool operator==(const NodeReport&) const = default;
 };
+JSON_KEYS(NodeReport, refusal, definitions, services)
 
 struct ServiceNode {
   std::string name;

@@ -3,8 +3,6 @@
 #include <algorithm>
 #include <set>
 
-#include "base/json_fields.h"
-
 namespace corral {
 
 using nlohmann::json;
@@ -13,32 +11,14 @@ namespace {
 /// Longer reasons are cut, so that a report on the most services fits into a message however it is escaped.
 constexpr std::size_t kReasonBytesMax = 300;
 
-json encode_report(const NodeReport& report) {
-  json services = json::object();
-  for (const auto& [name, one] : report.services)
-    services[name] = {{"revision", one.revision},
-                      {"state", one.state},
-                      {"doubt", one.doubt.substr(0, kReasonBytesMax)},
-                      {"pause", one.pause.substr(0, kReasonBytesMax)},
-                      {"yields", one.yields}};
-  return {{"type", "report"},
-          {"refusal", report.refusal.substr(0, kReasonBytesMax)},
-          {"definitions", report.definitions},
-          {"services", std::move(services)}};
-}
-
-NodeReport decode_report(const json& message) {
-  using namespace json_fields;
-  NodeReport report{.refusal = text(message, "refusal"), .definitions = number(message, "definitions")};
-  for (const auto& [name, one] : field(message, "services").items())
-    if (is_service_name(name))
-      report.services[name] = {.revision = number(one, "revision"),
-                               .state = text(one, "state"),
-                               .doubt = text(one, "doubt"),
-                               .pause = text(one, "pause"),
-                               .yields = flag(one, "yields")};
-  return report;
-}
+struct BoardMessage {
+  std::string type{};
+  std::optional<Flat<NodeReport>> report{};
+  std::optional<std::uint64_t> number{};
+  std::optional<reports::ServiceRequest> question{};
+  std::optional<json> reply{};  ///< a Log, or in a report whether the sender wants the receiver's
+};
+JSON_KEYS(BoardMessage, type, report, number, question, reply)
 }  // namespace
 
 ServiceBoard::ServiceBoard(Executor& executor, ClusterNode& node, Listener listener)
@@ -75,7 +55,7 @@ std::vector<Member> ServiceBoard::listeners() const {
 }
 
 bool ServiceBoard::send(Member to, const json& message) {
-  const std::string text = json_fields::dump(message);
+  const std::string text = json_line(message);
   const auto bytes = std::as_bytes(std::span(text));
   return bytes.size() <= kLinkMessageBytesMax &&
          node_.link().send(to, LinkChannel::services, {bytes.begin(), bytes.end()});
@@ -83,9 +63,14 @@ bool ServiceBoard::send(Member to, const json& message) {
 
 void ServiceBoard::send_report(Member to, bool wants_reply) {
   if (!own_) return;
-  json message = encode_report(*own_);
-  message["reply"] = wants_reply;
-  send(to, message);
+  NodeReport report = *own_;
+  const auto cut = [](std::string& reason) { reason = reason.substr(0, kReasonBytesMax); };
+  cut(report.refusal);
+  for (auto& [name, service] : report.services) {
+    cut(service.doubt);
+    cut(service.pause);
+  }
+  send(to, BoardMessage{.type = "report", .report = std::move(report), .reply = json(wants_reply)});
 }
 
 void ServiceBoard::publish(NodeReport report) {
@@ -121,21 +106,21 @@ std::vector<ServiceNode> ServiceBoard::nodes() const {
   return nodes;
 }
 
-void ServiceBoard::received(Member from, std::span<const std::byte> message) {
-  using namespace json_fields;
-  const json object =
-      json::parse(std::string_view(reinterpret_cast<const char*>(message.data()), message.size()), nullptr, false);
-  const std::string type = text(object, "type");
-  if (type == "question") replying_.spawn(reply(from, number(object, "number"), field(object, "question")));
-  if (const auto open = replies_.find(number(object, "number")); type == "reply" && open != replies_.end()) {
-    (*open->second)[name_of(from)] = field(object, "reply");
+void ServiceBoard::received(Member from, std::span<const std::byte> bytes) {
+  const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  BoardMessage message = decode<BoardMessage>(json::parse(text, nullptr, false)).value_or(BoardMessage());
+  const std::uint64_t number = message.number.value_or(0);
+  if (message.type == "question" && message.question) replying_.spawn(reply(from, number, *message.question));
+  if (const auto open = replies_.find(number); message.type == "reply" && open != replies_.end()) {
+    if (Result<Log> log = decode<Log>(message.reply.value_or(json()))) (*open->second)[name_of(from)] = *std::move(log);
     replied_.notify_all();
   }
-  if (type != "report") return;
+  if (message.type != "report" || !message.report) return;
+  std::erase_if(message.report->services, [](const auto& one) { return !is_service_name(one.first); });
   // A slot is reused only after its last incarnation was recovered.
   std::erase_if(heard_, [from](const auto& one) { return one.first.node == from.node; });
-  heard_[from] = {.name = name_of(from), .report = decode_report(object)};
-  if (flag(object, "reply")) send_report(from, false);
+  heard_[from] = {.name = name_of(from), .report = *message.report};
+  if (message.reply.value_or(json()) == true) send_report(from, false);
   listener_.changed();
 }
 
@@ -150,18 +135,18 @@ void ServiceBoard::disconnected(Member peer) {
   listener_.changed();
 }
 
-Task<void> ServiceBoard::reply(Member to, std::uint64_t number, json question) {
-  json answer = co_await listener_.answer(std::move(question));
-  send(to, {{"type", "reply"}, {"number", number}, {"reply", std::move(answer)}});
+Task<void> ServiceBoard::reply(Member to, std::uint64_t number, reports::ServiceRequest question) {
+  const Log log = co_await listener_.answer(std::move(question));
+  send(to, BoardMessage{.type = "reply", .number = number, .reply = json(log)});
 }
 
-Task<json> ServiceBoard::ask_all(json question, Time due) {
+Task<std::map<std::string, ServiceBoard::Log>> ServiceBoard::ask_all(reports::ServiceRequest question, Time due) {
   const std::uint64_t number = ++questions_;
-  json replies = json::object();
+  std::map<std::string, Log> replies;
   replies_[number] = &replies;
   std::size_t asked = 0;
   for (const Member& member : listeners())
-    if (send(member, {{"type", "question"}, {"number", number}, {"question", question}})) ++asked;
+    if (send(member, BoardMessage{.type = "question", .number = number, .question = question})) ++asked;
   for (bool in_time = true; in_time && replies.size() < asked;)
     in_time = co_await replied_.wait_until(due);
   replies_.erase(number);

@@ -12,9 +12,8 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/async/sync.h"
+#include "fs/control/reports/services.h"
 #include "fs/node/cluster_node.h"
 #include "fs/services/placement.h"
 
@@ -22,11 +21,12 @@ namespace corral {
 
 class ServiceBoard final : public LinkUser {
  public:
+  using Log = std::vector<reports::ServiceLogLine>;
   struct Listener {
     /// Another node's report or reachability has changed.
     std::function<void()> changed;
     /// Replies to another node's ask_all().
-    std::function<Task<nlohmann::json>(nlohmann::json question)> answer;
+    std::function<Task<Log>(reports::ServiceRequest question)> answer;
   };
   /// The node must outlive this object.
   ServiceBoard(Executor& executor, ClusterNode& node, Listener listener);
@@ -39,10 +39,10 @@ class ServiceBoard final : public LinkUser {
   /// All members including this node, and the dead nodes that are not recovered yet, in the order of their slots.
   std::vector<ServiceNode> nodes() const;
   std::string name_of(Member member) const;
-  /// Returns the replies that have arrived by `due`, in an object with the nodes' names as keys.
-  Task<nlohmann::json> ask_all(nlohmann::json question, Time due);
+  /// Returns the replies that have arrived by `due`, by the nodes' names.
+  Task<std::map<std::string, Log>> ask_all(reports::ServiceRequest question, Time due);
 
-  void received(Member from, std::span<const std::byte> message) override;
+  void received(Member from, std::span<const std::byte> bytes) override;
   void connected(Member peer) override;
   void disconnected(Member peer) override;
 
@@ -55,7 +55,7 @@ class ServiceBoard final : public LinkUser {
   void send_report(Member to, bool wants_reply);
   bool send(Member to, const nlohmann::json& message);
   std::vector<Member> listeners() const;
-  Task<void> reply(Member to, std::uint64_t number, nlohmann::json question);
+  Task<void> reply(Member to, std::uint64_t number, reports::ServiceRequest question);
 
   ClusterNode& node_;
   Listener listener_;
@@ -63,7 +63,7 @@ class ServiceBoard final : public LinkUser {
   std::optional<NodeReport> own_;
   std::map<Member, Heard> heard_;
   std::uint64_t questions_;
-  std::map<std::uint64_t, nlohmann::json*> replies_;  ///< for each open question
+  std::map<std::uint64_t, std::map<std::string, Log>*> replies_;  ///< for each open question
   Signal replied_;
   Scope replying_;
 };

@@ -4,7 +4,7 @@
 #include <utility>
 
 #include "base/fnv.h"
-#include "base/json_fields.h"
+#include "base/json_struct.h"
 #include "fs/services/definition_file.h"
 #include "fs/services/service_files.h"
 #include "fs/services/service_lock.h"
@@ -25,8 +25,8 @@ json entry_of(const Result<Service>& service) {
 }
 
 Result<Service> service_in(const std::string& name, const json& entry) {
-  if (entry.contains("refused")) return fail(EINVAL, "{}", json_fields::text(entry, "refused"));
-  return Service::parse(name, json_fields::dump(entry));
+  if (entry.contains("refused")) return fail(EINVAL, "{}", decode<std::string>(entry["refused"]).value_or(""));
+  return Service::parse(name, json_line(entry));
 }
 
 Services services_in(const json& entries) {
@@ -37,11 +37,8 @@ Services services_in(const json& entries) {
 }
 
 std::map<std::string, std::uint64_t> removals_in(const json& entries) {
-  std::map<std::string, std::uint64_t> removals;
-  const json& stored = json_fields::field(entries, kRemovalsEntry);
-  for (const auto& [name, time] : stored.items())
-    removals[name] = json_fields::number(stored, name);
-  return removals;
+  using Removals = std::map<std::string, std::uint64_t>;
+  return decode<Removals>(entries.value(kRemovalsEntry, json())).value_or(Removals());
 }
 
 json entries_of(const Services& services) {
@@ -63,7 +60,7 @@ Task<Result<json>> read_entries(Filesystem& filesystem) {
 }
 
 Task<Result<>> write_entries(Filesystem& filesystem, json entries) {
-  const Result<> written = co_await write_definition_file(filesystem, json_fields::dump(entries));
+  const Result<> written = co_await write_definition_file(filesystem, json_line(entries));
   if (!written) co_return std::unexpected(written.error().within("cannot store the definitions of services"));
   co_return written;
 }

@@ -24,6 +24,8 @@
 
 namespace corral {
 
+using reports::ServiceLogLine;
+
 namespace {
 /// A longer file is renamed, and replaces the one that was renamed before.
 constexpr off_t kLogBytesMax = 1 << 20;

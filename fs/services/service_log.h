@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/file_descriptor.h"
+#include "fs/control/reports/services.h"
 #include "fs/services/service.h"
 
 namespace corral {
@@ -31,12 +32,8 @@ class ServiceLog {
   FileDescriptor input_;
 };
 
-struct ServiceLogLine {
-  std::uint64_t time_us = 0;  ///< since 1970
-  std::string text;
-};
-
 /// The last lines after that time, oldest first: at most `most`, and at most about 128 KiB. It blocks.
-std::vector<ServiceLogLine> read_service_log(const std::string& file, std::uint64_t after_us, std::size_t most);
+std::vector<reports::ServiceLogLine> read_service_log(const std::string& file, std::uint64_t after_us,
+                                                      std::size_t most);
 
 }  // namespace corral

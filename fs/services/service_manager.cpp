@@ -39,8 +39,7 @@ ServiceManager::ServiceManager(Parts parts, std::vector<InheritedService> inheri
       interruptions_(executor()),
       definitions_(parts_.filesystem, parts_.node, parts_.log, [this] { take_definitions(); }),
       board_(executor(), parts_.node,
-             {.changed = [this] { reconsider(); },
-              .answer = [this](json question) { return own_log(std::move(question)); }}),
+             {.changed = [this] { reconsider(); }, .answer = std::bind_front(&ServiceManager::own_log, this)}),
       host_{.loop = parts_.loop,
             .node = parts_.node,
             .definitions = definitions_,
@@ -287,12 +286,12 @@ NodeReport ServiceManager::own_report() const {
   return report;
 }
 
-std::map<std::string, ServiceState> ServiceManager::states() const {
+std::map<std::string, reports::ServiceState> ServiceManager::states() const {
   const std::vector<ServiceNode> all = board_.nodes();
-  std::map<std::string, ServiceState> states;
+  std::map<std::string, reports::ServiceState> states;
   for (const auto& [name, service] : definitions_.services())
     if (const auto revision = revisions_.find(name); revision != revisions_.end())
-      states.emplace(name, ServiceState::of(name, service, revision->second, all));
+      states.emplace(name, state_of_service(name, service, revision->second, all));
   for (auto& [name, state] : states)
     if (const auto shared = shared_addresses_.find(name); shared != shared_addresses_.end())
       state.problems.insert(state.problems.end(), shared->second.begin(), shared->second.end());
@@ -303,7 +302,7 @@ std::map<std::string, ServiceState> ServiceManager::states() const {
       Service removed;
       removed.name = name;
       removed.enabled = false;
-      states.emplace(name, ServiceState::of(name, removed, 0, all));
+      states.emplace(name, state_of_service(name, removed, 0, all));
     }
   }
   return states;

@@ -16,8 +16,6 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/async/event_loop.h"
 #include "base/async/helper_threads.h"
 #include "base/async/sync.h"
@@ -58,18 +56,8 @@ class ServiceManager {
   std::vector<SavedService> save() const;
 
   /// The reply of `corral service list --json`. It waits for nothing.
-  nlohmann::json report() const;
-  /// The requests of `corral service`:
-  ///
-  ///     "read"                       ->  "store", "runs_services", "migration_trouble",
-  ///                                      "definitions": {NAME: {"revision", and "text" or "refused"}}
-  ///     "write": NAME, "revision", "text" (none to remove it)  ->  "done", false if the revision is outdated
-  ///     "repair"                     rewrites a damaged system file
-  ///     "free": NAME                 ->  "free": no node runs it, and none can start an earlier definition
-  ///     "logs": NAME, "lines", "after": {NODE: time_us}  ->  "logs": {NODE: [{"time_us", "text"}]}, "unreachable"
-  ///     any other                    ->  report()
-  Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
-  static bool is_change(const nlohmann::json& request);
+  reports::ServiceList report() const;
+  Task<Result<nlohmann::json>> answer(reports::ServiceRequest request, std::stop_token stop);
 
  private:
   Task<void> keep_time();
@@ -85,16 +73,16 @@ class ServiceManager {
   NodeReport own_report() const;
   std::vector<std::uint64_t> digests_of_others() const;
   bool uses_files() const;
-  std::map<std::string, ServiceState> states() const;
+  std::map<std::string, reports::ServiceState> states() const;
   std::vector<std::string> general_problems() const;
   void tell(const std::string& event, const std::string& service, const std::string& detail);
 
   // service_requests.cpp
   Task<Result<nlohmann::json>> answer_read();
-  Task<Result<nlohmann::json>> answer_write(nlohmann::json request);
+  Task<Result<nlohmann::json>> answer_write(reports::ServiceRequest request);
   Task<Result<nlohmann::json>> answer_free(std::string name);
-  Task<Result<nlohmann::json>> answer_logs(nlohmann::json request);
-  Task<nlohmann::json> own_log(nlohmann::json request);
+  Task<Result<nlohmann::json>> answer_logs(reports::ServiceRequest request);
+  Task<ServiceBoard::Log> own_log(reports::ServiceRequest request);
 
   bool runs_services() const { return parts_.refusal.empty(); }
   Executor& executor() const { return parts_.loop.executor(); }

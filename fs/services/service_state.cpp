@@ -4,19 +4,20 @@
 
 namespace corral {
 
+using reports::ServiceState;
+
 namespace {
 std::string describe_obstacles(const ServiceState& state) {
   std::vector<std::string> reasons;
-  for (const ServiceState::Readiness& one : state.nodes)
-    if (one.node != state.node && !one.obstacle.empty())
-      reasons.push_back(fmt::format("node {}: {}", one.node, one.obstacle));
+  for (const reports::Readiness& one : state.nodes)
+    if (one.name != state.node && !one.ready) reasons.push_back(fmt::format("node {}: {}", one.name, one.reason));
   return reasons.empty() ? "the cluster has no other node" : fmt::format("{}", fmt::join(reasons, "; "));
 }
 
 void add_holder(ServiceState& state, const ServiceNode& holder, const ServiceReport& report, std::uint64_t revision) {
   state.node = holder.name;
   state.state = holder.is_lost ? "unknown" : report.state;
-  state.is_current = !holder.is_lost && report.revision == revision && !report.yields && report.state != "stopping";
+  state.current = !holder.is_lost && report.revision == revision && !report.yields && report.state != "stopping";
   if (holder.is_lost) {
     state.problems.push_back(fmt::format(
         "its node {} is unreachable, and no other may start it before that node is recovered", holder.name));
@@ -26,7 +27,7 @@ void add_holder(ServiceState& state, const ServiceNode& holder, const ServiceRep
 }
 }  // namespace
 
-ServiceState ServiceState::of(const std::string& name, const Result<Service>& service, std::uint64_t revision,
+ServiceState state_of_service(const std::string& name, const Result<Service>& service, std::uint64_t revision,
                               const std::vector<ServiceNode>& nodes) {
   Service unusable;
   unusable.name = name;
@@ -40,8 +41,10 @@ ServiceState ServiceState::of(const std::string& name, const Result<Service>& se
     state.problems.push_back("its definition is refused: " + service.error().describe());
     return state;
   }
-  for (const ServiceNode& node : nodes)
-    state.nodes.push_back({node.name, placement.obstacle(node)});
+  for (const ServiceNode& node : nodes) {
+    const std::string obstacle = placement.obstacle(node);
+    state.nodes.push_back({.name = node.name, .ready = obstacle.empty(), .reason = obstacle});
+  }
   for (const ServiceNode* node : placement.standby())
     state.standby.push_back(node->name);
   if (!enabled) return state;

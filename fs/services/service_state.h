@@ -6,25 +6,13 @@
 #include <string>
 #include <vector>
 
+#include "fs/control/reports/services.h"
 #include "fs/services/placement.h"
 
 namespace corral {
 
-struct ServiceState {
-  struct Readiness {
-    std::string node;
-    std::string obstacle;  ///< empty if the node is ready
-  };
-  std::string state;        ///< starting, running, stopping, stopped, waiting, unknown or damaged
-  std::string node{};       ///< where it runs
-  bool is_current = false;  ///< the instance uses this definition, and is not about to move
-  std::vector<std::string> standby{};
-  std::vector<Readiness> nodes{};
-  std::vector<std::string> problems{};
-
-  /// The arguments are those of Placement.
-  static ServiceState of(const std::string& name, const Result<Service>& service, std::uint64_t revision,
-                         const std::vector<ServiceNode>& nodes);
-};
+/// The arguments are those of Placement.
+reports::ServiceState state_of_service(const std::string& name, const Result<Service>& service, std::uint64_t revision,
+                                       const std::vector<ServiceNode>& nodes);
 
 }  // namespace corral

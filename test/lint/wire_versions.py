@@ -22,7 +22,7 @@ DEFINITIONS = {
     "file_notices.cpp": [BYTE_CONSTANTS],
     "locks/peers.h": [ENUMERATORS],
     "obstacle.h": [ENUMERATORS],
-    "service_board.cpp": [r'\{"type", "(.*?)"\}'],
+    "service_board.cpp": [r'\{(?:"type",|\.type =) "(.*?)"'],  # as release 0.4.0 writes them, and as a struct
 }
 Reader = Callable[[str], str]
 

@@ -9,7 +9,6 @@
 #include "base/disk/device_users.h"
 #include "base/disk/open_device.h"
 #include "base/mount_table.h"
-#include "fs/control/control_client.h"
 #include "fs/control/control_socket.h"
 
 namespace corral {

@@ -7,9 +7,7 @@
 #include <string_view>
 #include <vector>
 
-#include <nlohmann/json.hpp>
-
-#include "base/result.h"
+#include "fs/control/control_client.h"
 
 namespace corral {
 

@@ -88,17 +88,18 @@ Task<void> MountServices::end() {
   inherited_.clear();
 }
 
-Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json request, std::stop_token stop) {
+Task<Result<nlohmann::json>> MountServices::answer(nlohmann::json sent, std::stop_token stop) {
+  CO_TRY(reports::ServiceRequest request, decode<reports::ServiceRequest>(sent));
   const std::string& directory = parts_.arguments.directory;
-  const bool only_asks = manager_ && !request.contains("leave") && !ServiceManager::is_change(request);
+  const bool only_asks = manager_ && !request.leave && !request.write && !request.repair;
   if (!parts_.arguments.services && !only_asks)
     co_return fail(EOPNOTSUPP, "{}: is mounted without -o services", directory);
-  if (request.contains("leave")) {
+  if (request.leave) {
     co_await end();
     unmounting_.spawn(begin_unless_unmounted(++unmountings_));
     co_return nlohmann::json::object();
   }
-  if (request.contains("stay")) begin();
+  if (request.stay) begin();
   if (!manager_)
     co_return fail(EAGAIN, "{}: services are unavailable: it is being unmounted, or its volume has no cluster",
                    directory);
@@ -113,9 +114,9 @@ Task<void> MountServices::begin_unless_unmounted(std::uint64_t unmounting) {
 
 void MountServices::add_to(nlohmann::json& status) const {
   if (!manager_) return;
-  nlohmann::json report = manager_->report();
-  status["services"] = std::move(report["services"]);
-  status["service_problems"] = std::move(report["problems"]);
+  reports::ServiceList report = manager_->report();
+  status["services"] = std::move(report.services);
+  status["service_problems"] = std::move(report.problems);
 }
 
 }  // namespace corral

@@ -60,7 +60,7 @@ class MountServices {
   /// "leave" stops the services before an unmount, and waits for them. "stay" restarts them after a refused unmount.
   /// Other requests go to ServiceManager::answer(). Fails with EOPNOTSUPP for a change without -o services, and with
   /// EAGAIN while services are stopped.
-  Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
+  Task<Result<nlohmann::json>> answer(nlohmann::json sent, std::stop_token stop);
   /// Adds "services" and "service_problems" to the mount's status.
   void add_to(nlohmann::json& status) const;
 

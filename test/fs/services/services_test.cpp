@@ -75,7 +75,7 @@ TEST_CASE("no node is chosen while a service runs, and a lost holder does not co
   auto nodes = ready_nodes({"a", "b"});
   web_on(nodes[1]).state = "running";
   CHECK(chosen_of(web(), nodes) == "none");
-  const auto state = [&] { return ServiceState::of("web", web(), kRevision, nodes); };
+  const auto state = [&] { return state_of_service("web", web(), kRevision, nodes); };
   CHECK(state().state == "running");
   CHECK(state().problems.empty());
   nodes[1].is_lost = true;

@@ -8,6 +8,7 @@
 #include <nlohmann/json.hpp>
 
 #include "dlm/cluster/net/address.h"
+#include "fs/control/reports/services.h"
 #include "tools/corral/cluster/fencing_session.h"
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/cluster/watched_volume.h"
@@ -250,10 +251,10 @@ int NodeCommand::leave() const {
   const FileDescriptor process = process_of(*mount);
   // Its services may use it. An error: it runs none.
   if (process) [[maybe_unused]]
-    const auto ended = mount->command({{"command", "services"}, {"leave", true}});
+    const auto ended = mount->command(reports::ServiceRequest{.leave = true});
   Result<> left = force_ ? unmount_by_force(process, *mount, limit) : unmount_within(mount->directory, limit);
   if (!left && left.error().code() == EBUSY) [[maybe_unused]]
-    const auto begun = mount->ask({{"command", "services"}, {"stay", true}});
+    const auto begun = mount->ask(reports::ServiceRequest{.stay = true});
   if (left && !force_) left = wait_for_end(process, *mount, limit);
   if (left) fmt::print("{} is unmounted; this node has left the cluster of {}\n", mount->directory, mount->device);
   return report_of_nodes(mount->directory, left);

@@ -6,20 +6,22 @@ namespace corral {
 
 namespace {
 using nlohmann::json;
+using reports::ServiceRequest;
+using reports::StoredServices;
 constexpr Duration kAskAgain = std::chrono::milliseconds(50);
 
 /// Only the system file can be changed.
-Result<> check_migrated(const json& reply, const std::string& directory) {
-  if (reply.value("store", "files") == "cluster") return {};
+Result<> check_migrated(const StoredServices& reply, const std::string& directory) {
+  if (reply.store == "cluster") return {};
   return fail(EAGAIN, "{}: services cannot be changed until their definitions are migrated: {}", directory,
-              reply.value("migration_trouble", ""));
+              *reply.migration_trouble);
 }
 
-Services services_of(const json& reply) {
+Services services_of(const StoredServices& reply) {
   Services services;
-  for (const auto& [name, entry] : reply.at("definitions").items())
-    services.emplace(name, entry.contains("text") ? Service::parse(name, entry.value("text", ""))
-                                                  : fail(EINVAL, "{}", entry.value("refused", "")));
+  for (const auto& [name, entry] : reply.definitions)
+    services.emplace(name,
+                     entry.text ? Service::parse(name, *entry.text) : fail(EINVAL, "{}", entry.refused.value_or("")));
   return services;
 }
 
@@ -37,19 +39,19 @@ Result<ServiceClient> ServiceClient::open(const std::string& mount_point) {
   return ServiceClient(std::move(mount));
 }
 
-Result<json> ServiceClient::report() const {
-  return mount_.ask({{"command", "services"}});
+Result<reports::ServiceList> ServiceClient::report() const {
+  return reply_as<reports::ServiceList>(mount_.ask(ServiceRequest()));
 }
 
-Result<json> ServiceClient::find(const json& report, const std::string& name) {
-  for (const json& one : report.value("services", json::array()))
-    if (one.value("name", "") == name) return one;
+Result<reports::ServiceStatus> ServiceClient::find(const reports::ServiceList& report, const std::string& name) {
+  for (const reports::ServiceStatus& one : report.services)
+    if (one.name == name) return one;
   return fail(ENOENT, "there is no service {}", name);
 }
 
-Result<json> ServiceClient::read() const {
-  TRY(json reply, mount_.command({{"command", "services"}, {"read", true}}));
-  if (!reply.contains("migration_trouble"))
+Result<StoredServices> ServiceClient::read() const {
+  TRY(StoredServices reply, reply_as<StoredServices>(mount_.command(ServiceRequest{.read = true})));
+  if (!reply.migration_trouble)
     return fail(EOPNOTSUPP,
                 "{}: the mount runs release 0.3.0 or older; upgrade it to release 0.4.0 first, or unmount it",
                 mount_.directory);
@@ -57,7 +59,7 @@ Result<json> ServiceClient::read() const {
 }
 
 Result<Services> ServiceClient::definitions() const {
-  TRY(const json reply, read());
+  TRY(const StoredServices reply, read());
   return services_of(reply);
 }
 
@@ -71,16 +73,16 @@ void ServiceClient::tell_of_freeze() const {
 Result<> ServiceClient::replace(const std::string& name, const Change& change) const {
   tell_of_freeze();
   for (bool done = false; !done;) {
-    TRY(const json reply, read());
-    if (!reply.value("runs_services", true))
+    TRY(const StoredServices reply, read());
+    if (!reply.runs_services)
       return fail(EOPNOTSUPP, "{}: is mounted without -o services, or with -o localflocks", mount_.directory);
     TRY_VOID(check_migrated(reply, mount_.directory));
     TRY(const std::optional<Service> service, changed_service(services_of(reply), name, change));
-    json request = {{"command", "services"}, {"write", name}};
-    if (reply.at("definitions").contains(name)) request["revision"] = reply.at("definitions").at(name).at("revision");
-    if (service) request["text"] = service->text();
-    TRY(const json written, mount_.command(request));
-    done = written.value("done", false);
+    ServiceRequest request{.write = name};
+    if (reply.definitions.contains(name)) request.revision = reply.definitions.at(name).revision;
+    if (service) request.text = service->text();
+    TRY(const auto written, reply_as<reports::ServiceWritten>(mount_.command(request)));
+    done = written.done;
   }
   return {};
 }
@@ -97,7 +99,7 @@ Result<> ServiceClient::modify(const std::string& name, const std::function<Resu
 
 Result<> ServiceClient::repair() const {
   tell_of_freeze();
-  TRY_VOID(mount_.command({{"command", "services"}, {"repair", true}}));
+  TRY_VOID(mount_.command(ServiceRequest{.repair = true}));
   return {};
 }
 
@@ -106,12 +108,12 @@ Result<> ServiceClient::wait_until_stopped(const std::string& name, Duration lim
   const Time end = clock.now() + limit;
   for (;; std::this_thread::sleep_for(kAskAgain)) {
     // The lock manager does not reply while it recovers.
-    const auto lock = mount_.ask({{"command", "services"}, {"free", name}});
+    const auto lock = reply_as<reports::ServiceLock>(mount_.ask(ServiceRequest{.free = name}));
     if (!lock && lock.error().code() != ETIMEDOUT) return std::unexpected(lock.error());
-    if (lock && lock->value("free", false)) {
+    if (lock && lock->free) {
       // The holder's last report follows the release of the lock, and the next command should see it.
-      TRY(const json now, report());
-      if (find(now, name).value_or(json::object()).value("node", "").empty()) return {};
+      TRY(const reports::ServiceList now, report());
+      if (find(now, name).value_or(reports::ServiceStatus()).shared.node.empty()) return {};
     }
     if (clock.now() >= end) return fail(ETIMEDOUT, "service {} has not stopped yet", name);
   }

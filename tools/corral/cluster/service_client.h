@@ -6,6 +6,7 @@
 #include <optional>
 #include <string>
 
+#include "fs/control/reports/services.h"
 #include "fs/services/service.h"
 #include "tools/corral/mounts.h"
 
@@ -16,10 +17,9 @@ class ServiceClient {
   /// An empty mount point stands for this host's only mount.
   static Result<ServiceClient> open(const std::string& mount_point);
 
-  /// ServiceManager::report().
-  Result<nlohmann::json> report() const;
+  Result<reports::ServiceList> report() const;
   /// One service of a report. Fails with ENOENT.
-  static Result<nlohmann::json> find(const nlohmann::json& report, const std::string& name);
+  static Result<reports::ServiceStatus> find(const reports::ServiceList& report, const std::string& name);
   Result<Services> definitions() const;
 
   /// Gets the stored definition, or null if there is none. Returns the new one, or none to remove it. It is called
@@ -37,7 +37,7 @@ class ServiceClient {
 
  private:
   explicit ServiceClient(CorralMount mount) : mount_(std::move(mount)) {}
-  Result<nlohmann::json> read() const;
+  Result<reports::StoredServices> read() const;
   void tell_of_freeze() const;
 
   CorralMount mount_;

@@ -22,6 +22,9 @@ namespace corral {
 
 namespace {
 using nlohmann::json;
+using reports::ServiceList;
+using reports::ServiceState;
+using reports::ServiceStatus;
 constexpr int kNotDoneYet = 1;
 constexpr Duration kLookAgain = std::chrono::milliseconds(100);
 /// How long a move waits for its target to become ready.
@@ -51,26 +54,24 @@ void print_service_json(const json& value) {
 }
 
 /// Why that node cannot run the service, or nothing.
-std::string obstacle_of(const json& service, const std::string& node) {
-  for (const json& one : service.value("nodes", json::array()))
-    if (one.value("name", "") == node) return one.value("reason", "");
+std::string obstacle_of(const ServiceState& service, const std::string& node) {
+  for (const reports::Readiness& one : service.nodes)
+    if (one.name == node) return one.reason;
   return {};
 }
 
 /// `target` is empty for any other node.
-Result<> check_move(const json& report, const json& service, const std::string& target) {
-  const std::string name = service.value("name", "");
-  const std::string holder = service.value("node", "");
-  const auto living = report.value("living", std::vector<std::string>());
-  if (holder.empty() || service.value("state", "") == "unknown") return fail(EINVAL, "service {} is not running", name);
+Result<> check_move(const std::set<std::string>& living, const ServiceStatus& service, const std::string& target) {
+  const std::string& name = service.name;
+  const std::string& holder = service.shared.node;
+  if (holder.empty() || service.shared.state == "unknown") return fail(EINVAL, "service {} is not running", name);
   if (target == holder) return fail(EALREADY, "service {} runs on {} already", name, target);
-  if (!target.empty() && std::ranges::count(living, target) == 0)
-    return fail(ENOENT, "no node {} is in the cluster", target);
+  if (!target.empty() && !living.contains(target)) return fail(ENOENT, "no node {} is in the cluster", target);
   if (living.size() < 2) return fail(ENOENT, "no other node is in the cluster");
   std::vector<std::string> reasons;
   for (const std::string& node : living) {
     if (node == holder || (!target.empty() && node != target)) continue;
-    const std::string obstacle = obstacle_of(service, node);
+    const std::string obstacle = obstacle_of(service.shared, node);
     if (obstacle.empty()) return {};
     reasons.push_back(fmt::format("node {}: {}", node, obstacle));
   }
@@ -80,13 +81,12 @@ Result<> check_move(const json& report, const json& service, const std::string& 
 /// This is no error, because the node may be down, or not installed yet.
 void warn_of_unknown_nodes(const ServiceClient& client, const Service& service) {
   if (service.prefer.empty()) return;
-  const Result<json> report = client.report();
+  const Result<ServiceList> report = client.report();
   if (!report) return;
-  const auto living = report->value("living", std::vector<std::string>());
   for (const std::string& node : service.prefer)
-    if (std::ranges::count(living, node) == 0)
+    if (!report->living.contains(node))
       fmt::print(stderr, "corral: warning: service {}: its preferred node {} is not in the cluster, which has {}\n",
-                 service.name, escaped(node), escaped(fmt::format("{}", fmt::join(living, ", "))));
+                 service.name, escaped(node), escaped(fmt::format("{}", fmt::join(report->living, ", "))));
 }
 
 Result<Services> read_exports(const std::vector<std::string>& paths) {
@@ -249,8 +249,8 @@ Result<> ServiceCommand::edit(const ServiceClient& client) const {
   std::string outcome = fmt::format("{} is {}", service_.name, before == after ? "unchanged" : "changed");
   if (before.enabled && !after.enabled) TRY_VOID(client.wait_until_stopped(service_.name, seconds(timeout_seconds_)));
   if (after.enabled && (!before.enabled || !before.runs_like(after))) {
-    TRY(const json running, wait_until_runs(client));
-    outcome += fmt::format(", and runs on {}", escaped(running.value("node", "")));
+    TRY(const ServiceState running, wait_until_runs(client));
+    outcome += fmt::format(", and runs on {}", escaped(running.node));
   }
   if (json_) return show(client);
   fmt::print("{}\n", outcome);
@@ -258,20 +258,22 @@ Result<> ServiceCommand::edit(const ServiceClient& client) const {
 }
 
 Result<> ServiceCommand::list(const ServiceClient& client) const {
-  TRY(const json report, client.report());
+  TRY(const ServiceList report, client.report());
   json_ ? print_service_json(report) : fmt::print("{}", describe_service_list(report));
   return {};
 }
 
 Result<> ServiceCommand::show(const ServiceClient& client) const {
   TRY(const Services services, client.definitions());
-  TRY(const json report, client.report());
-  TRY(json shown, ServiceClient::find(report, service_.name));
+  TRY(const ServiceList report, client.report());
+  TRY(const ServiceStatus service, ServiceClient::find(report, service_.name));
   const auto stored = services.find(service_.name);
   const bool is_defined = stored != services.end() && stored->second;
+  json shown = service;
   shown["definition"] = is_defined ? document_of(*stored->second) : json();
   shown["moved_to"] = is_defined ? stored->second->move_to : "";
-  json_ ? print_service_json(shown) : fmt::print("{}", describe_service_details(shown));
+  json_ ? print_service_json(shown)
+        : fmt::print("{}", describe_service_details(service, is_defined ? &*stored->second : nullptr));
   return {};
 }
 
@@ -279,27 +281,26 @@ Result<> ServiceCommand::logs(const ServiceClient& client) const {
   return print_service_logs(client, service_.name, {.lines = logs_.lines, .follow = logs_.follow, .as_json = json_});
 }
 
-Result<json> ServiceCommand::wait_until_runs(const ServiceClient& client) const {
+Result<ServiceState> ServiceCommand::wait_until_runs(const ServiceClient& client) const {
   const SystemClock clock;
   const Time end = clock.now() + seconds(timeout_seconds_);
   for (;; std::this_thread::sleep_for(kLookAgain)) {
-    TRY(const json report, client.report());
-    json service = ServiceClient::find(report, service_.name).value_or(json::object());
-    if (service.value("state", "") == "running" && service.value("current", false)) return service;
+    TRY(const ServiceList report, client.report());
+    ServiceState service = ServiceClient::find(report, service_.name).value_or(ServiceStatus()).shared;
+    if (service.state == "running" && service.current) return service;
     if (clock.now() < end) continue;
     std::vector<std::string> reasons{""};
-    for (const json& one : service.value("nodes", json::array()))
-      if (!one.value("ready", true))
-        reasons.push_back(fmt::format("node {}: {}", one.value("name", ""), one.value("reason", "")));
+    for (const reports::Readiness& one : service.nodes)
+      if (!one.ready) reasons.push_back(fmt::format("node {}: {}", one.name, one.reason));
     return fail(ETIMEDOUT, "service {} is not running yet{}", service_.name, fmt::join(reasons, "; "));
   }
 }
 
 Result<> ServiceCommand::print_location(const ServiceClient& client) const {
-  TRY(const json service, wait_until_runs(client));
-  fmt::print("{} runs on {}\n", service_.name, escaped(service.value("node", "")));
+  TRY(const ServiceState service, wait_until_runs(client));
+  fmt::print("{} runs on {}\n", service_.name, escaped(service.node));
   std::fflush(stdout);
-  for (const std::string& problem : service.value("problems", std::vector<std::string>()))
+  for (const std::string& problem : service.problems)
     fmt::print(stderr, "corral: warning: service {}: {}\n", service_.name, escaped(problem));
   return {};
 }
@@ -329,10 +330,10 @@ Result<> ServiceCommand::move(const ServiceClient& client) const {
   const Time patience = clock.now() + std::min(kTargetPatience, seconds(timeout_seconds_));
   std::string before;
   for (;; std::this_thread::sleep_for(kLookAgain)) {
-    TRY(const json report, client.report());
-    TRY(const json service, ServiceClient::find(report, service_.name));
-    before = service.value("node", "");
-    const Result<> possible = check_move(report, service, node_);
+    TRY(const ServiceList report, client.report());
+    TRY(const ServiceStatus service, ServiceClient::find(report, service_.name));
+    before = service.shared.node;
+    const Result<> possible = check_move(report.living, service, node_);
     if (possible) break;
     if (possible.error().code() != EHOSTUNREACH || clock.now() >= patience) return possible;
   }
@@ -341,8 +342,8 @@ Result<> ServiceCommand::move(const ServiceClient& client) const {
     ++service.moves;
     return {};
   }));
-  TRY(const json service, wait_until_runs(client));
-  const std::string after = service.value("node", "");
+  TRY(const ServiceState service, wait_until_runs(client));
+  const std::string& after = service.node;
   if (node_.empty() ? after == before : after != node_) {
     const std::string obstacle = obstacle_of(service, node_);
     return fail(ETIMEDOUT, "service {} did not move{}{}, and runs on {}{}{}", service_.name,

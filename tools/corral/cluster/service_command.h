@@ -42,7 +42,7 @@ class ServiceCommand {
 
   Result<nlohmann::json> fields_to_edit(const ServiceClient& client) const;
   /// Returns the service's part of the report.
-  Result<nlohmann::json> wait_until_runs(const ServiceClient& client) const;
+  Result<reports::ServiceState> wait_until_runs(const ServiceClient& client) const;
   Result<> print_location(const ServiceClient& client) const;
 
   CLI::App* part_ = nullptr;  ///< the subcommand that runs

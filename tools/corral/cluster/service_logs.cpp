@@ -24,12 +24,12 @@ struct NodeLine {
 };
 
 /// Also advances `after` to the last line of each node.
-std::vector<NodeLine> merge_logs(const json& logs, json& after) {
+std::vector<NodeLine> merge_logs(const reports::ServiceLogs& reply, std::map<std::string, std::uint64_t>& after) {
   std::vector<NodeLine> lines;
-  for (const auto& [node, list] : logs.items()) {
-    for (const json& line : list) {
-      lines.push_back({line.value("time_us", std::uint64_t{0}), node, line.value("text", "")});
-      after[node] = lines.back().time_us;
+  for (const auto& [node, list] : *reply.logs) {
+    for (const reports::ServiceLogLine& line : list) {
+      lines.push_back({line.time_us, node, line.text});
+      after[node] = line.time_us;
     }
   }
   std::ranges::sort(lines, {}, &NodeLine::time_us);
@@ -55,30 +55,29 @@ void print_log_text(const std::vector<NodeLine>& lines) {
 }  // namespace
 
 Result<> print_service_logs(const ServiceClient& client, const std::string& name, const LogsWanted& wanted) {
-  TRY(const json report, client.report());
-  json after = json::object();
+  TRY(const reports::ServiceList report, client.report());
+  std::map<std::string, std::uint64_t> after;
   for (bool is_first = true; is_first || wanted.follow; is_first = false) {
     if (!is_first) std::this_thread::sleep_for(kFollowInterval);
     const std::uint32_t most = is_first ? wanted.lines : std::numeric_limits<std::uint32_t>::max();
     // Even if no old line is wanted, the last one shows where the new ones begin.
-    TRY(const json reply,
-        client.mount().command(
-            {{"command", "services"}, {"logs", name}, {"lines", std::max(most, 1U)}, {"after", after}}));
-    if (!reply.contains("logs"))
+    const reports::ServiceRequest request{.logs = name, .lines = std::max(most, 1U), .after = after};
+    TRY(const auto reply, reply_as<reports::ServiceLogs>(client.mount().command(request)));
+    if (!reply.logs)
       return fail(EOPNOTSUPP,
                   "{}: its mount process is of an older release, which keeps no logs: unmount it, and mount it again",
                   client.mount().directory);
-    std::vector<NodeLine> lines = merge_logs(reply.at("logs"), after);
+    std::vector<NodeLine> lines = merge_logs(reply, after);
     // The log of a removed service is still shown.
     if (is_first && lines.empty()) TRY_VOID(ServiceClient::find(report, name));
     if (lines.size() > most) lines.erase(lines.begin(), lines.end() - most);
-    const auto unreachable = reply.value("unreachable", std::vector<std::string>());
-    if (wanted.as_json && (is_first || !lines.empty())) print_log_json(lines, unreachable, wanted.follow ? -1 : 2);
+    if (wanted.as_json && (is_first || !lines.empty()))
+      print_log_json(lines, reply.unreachable, wanted.follow ? -1 : 2);
     if (!wanted.as_json) print_log_text(lines);
     std::fflush(stdout);
-    if (!wanted.as_json && is_first && !unreachable.empty())
+    if (!wanted.as_json && is_first && !reply.unreachable.empty())
       fmt::print(stderr, "corral: the output on these nodes is missing, because they do not reply: {}\n",
-                 escaped(fmt::format("{}", fmt::join(unreachable, ", "))));
+                 escaped(fmt::format("{}", fmt::join(reply.unreachable, ", "))));
   }
   return {};
 }

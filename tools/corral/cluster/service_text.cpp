@@ -3,19 +3,16 @@
 #include <vector>
 
 #include <fmt/ranges.h>
-#include <nlohmann/json.hpp>
 
 #include "base/quoted.h"
-#include "fs/services/service.h"
 #include "tools/corral/text_table.h"
 
 namespace corral {
 
 namespace {
-using nlohmann::json;
 
-std::string joined_field(const json& object, const char* name) {
-  return fmt::format("{}", fmt::join(object.value(name, std::vector<std::string>()), ", "));
+std::string comma_separated(const std::vector<std::string>& list) {
+  return fmt::format("{}", fmt::join(list, ", "));
 }
 
 std::string or_dash(const std::string& text) {
@@ -34,56 +31,51 @@ std::string detail_line(std::string_view name, std::string_view value) {
 }
 
 /// The target of the last move outranks the definition's list, as in Placement::preference().
-std::string describe_preference(const json& definition, const std::string& moved_to) {
-  auto nodes = definition.value("prefer", std::vector<std::string>());
-  if (!moved_to.empty()) {
-    std::erase(nodes, moved_to);
-    nodes.insert(nodes.begin(), moved_to + " (since the last move)");
+std::string describe_preference(const Service& service) {
+  std::vector<std::string> nodes = service.prefer;
+  if (!service.move_to.empty()) {
+    std::erase(nodes, service.move_to);
+    nodes.insert(nodes.begin(), service.move_to + " (since the last move)");
   }
-  return fmt::format("{}", fmt::join(nodes, ", "));
+  return comma_separated(nodes);
 }
 
-std::string describe_definition(const json& definition, const std::string& moved_to) {
-  std::string text = detail_line("Command", definition.value("command", "")) +
-                     detail_line("Unit", definition.value("unit", "")) +
-                     detail_line("Addresses", joined_field(definition, "addresses")) +
-                     detail_line("Interface", definition.value("interface", "")) +
-                     detail_line("Prefer", describe_preference(definition, moved_to)) +
-                     detail_line("Check", definition.value("check", ""));
-  if (!definition.value("check", "").empty())
-    text += detail_line("Check interval", fmt::format("{} s", definition.value("check_interval_s", 0U))) +
-            detail_line("Check timeout",
-                        fmt::format("{} s", definition.value("check_timeout_s", kDefaultCheckTimeout.count()))) +
-            detail_line("Check failures", fmt::format("{}", definition.value("check_failures", 0U)));
-  return text + detail_line("Start limit", fmt::format("{} s", definition.value("start_limit_s", 0U))) +
-         detail_line("Stop limit", fmt::format("{} s", definition.value("stop_limit_s", 0U)));
+std::string describe_definition(const Service& service) {
+  std::string text = detail_line("Command", service.command) + detail_line("Unit", service.unit) +
+                     detail_line("Addresses", comma_separated(service.addresses)) +
+                     detail_line("Interface", service.interface) + detail_line("Prefer", describe_preference(service)) +
+                     detail_line("Check", service.check);
+  if (!service.check.empty())
+    text += detail_line("Check interval", fmt::format("{} s", service.check_interval.count())) +
+            detail_line("Check timeout", fmt::format("{} s", service.check_timeout.count())) +
+            detail_line("Check failures", fmt::format("{}", service.check_failures));
+  return text + detail_line("Start limit", fmt::format("{} s", service.start_limit.count())) +
+         detail_line("Stop limit", fmt::format("{} s", service.stop_limit.count()));
 }
 }  // namespace
 
-std::string describe_service_list(const json& report) {
+std::string describe_service_list(const reports::ServiceList& report) {
   std::vector<std::vector<std::string>> rows{{"Service", "Node", "State", "Standby", "Here"}};
-  for (const json& one : report.value("services", json::array()))
-    rows.push_back({one.value("name", ""), or_dash(one.value("node", "")), one.value("state", ""),
-                    or_dash(joined_field(one, "standby")), one.value("trouble", "")});
+  for (const reports::ServiceStatus& one : report.services)
+    rows.push_back({one.name, or_dash(one.shared.node), one.shared.state, or_dash(comma_separated(one.shared.standby)),
+                    one.trouble});
   std::string text = text_table(rows);
-  for (const std::string& problem : report.value("problems", std::vector<std::string>()))
+  for (const std::string& problem : report.problems)
     text += fmt::format("Problem: {}\n", escaped(problem));
   return text;
 }
 
-std::string describe_service_details(const json& service) {
-  const std::string node = service.value("node", "");
-  std::string text = detail_line("Service", service.value("name", "")) +
-                     detail_line("State", service.value("state", "") + (node.empty() ? "" : " on " + node)) +
-                     detail_line("Standby", joined_field(service, "standby"));
-  for (const json& one : service.value("nodes", json::array()))
-    if (!one.value("ready", true))
-      text += detail_line("Not ready", fmt::format("node {}: {}", one.value("name", ""), one.value("reason", "")));
-  for (const std::string& problem : service.value("problems", std::vector<std::string>()))
+std::string describe_service_details(const reports::ServiceStatus& service, const Service* definition) {
+  const reports::ServiceState& state = service.shared;
+  std::string text = detail_line("Service", service.name) +
+                     detail_line("State", state.state + (state.node.empty() ? "" : " on " + state.node)) +
+                     detail_line("Standby", comma_separated(state.standby));
+  for (const reports::Readiness& one : state.nodes)
+    if (!one.ready) text += detail_line("Not ready", fmt::format("node {}: {}", one.name, one.reason));
+  for (const std::string& problem : state.problems)
     text += detail_line("Problem", problem);
-  if (service.at("definition").is_null()) return text;
-  return text + detail_line("Last failure", service.value("trouble", "")) +
-         describe_definition(service.at("definition"), service.value("moved_to", ""));
+  if (definition == nullptr) return text;
+  return text + detail_line("Last failure", service.trouble) + describe_definition(*definition);
 }
 
 }  // namespace corral

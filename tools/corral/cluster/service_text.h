@@ -1,14 +1,15 @@
-/// How `corral service list` and `show` present the JSON of services to people.
+/// How `corral service list` and `show` present services to people.
 #pragma once
 
 #include <string>
 
-#include <nlohmann/json_fwd.hpp>
+#include "fs/control/reports/services.h"
+#include "fs/services/service.h"
 
 namespace corral {
 
-std::string describe_service_list(const nlohmann::json& report);
-/// A service of a report, with its "definition" and "moved_to".
-std::string describe_service_details(const nlohmann::json& service);
+std::string describe_service_list(const reports::ServiceList& report);
+/// `definition` is null if the service has none that is valid.
+std::string describe_service_details(const reports::ServiceStatus& service, const Service* definition);
 
 }  // namespace corral
