@@ -4,7 +4,6 @@
 #include <filesystem>
 
 #include <fcntl.h>
-#include <nlohmann/json.hpp>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
@@ -28,16 +27,41 @@ Result<nlohmann::json> ask(const MountEntry& mount, const char* command) {
                    std::chrono::seconds(3));
 }
 
-/// The value at a JSON pointer, or null. The mount may be older or newer than the driver.
-nlohmann::json field_at(const nlohmann::json& object, const char* pointer) {
-  const nlohmann::json::json_pointer where(pointer);
-  return object.contains(where) ? object[where] : nlohmann::json();
+Result<reports::Status> ask_status(const MountEntry& mount) {
+  return reply_as<reports::Status>(ask(mount, "status"));
+}
+
+/// The driver's part of `corral status --json`, which corral-status(8) describes.
+struct ListedNode {
+  std::string name{};
+  std::uint64_t incarnation = 0;
+  std::string state{};
+};
+JSON_KEYS(ListedNode, name, incarnation, state)
+
+struct ListedCluster {
+  std::vector<ListedNode> nodes{};
+};
+JSON_KEYS(ListedCluster, nodes)
+
+struct VolumeStatus {
+  Nullable<ListedCluster> cluster{};
+  std::vector<std::string> journals{};
+};
+JSON_KEYS(VolumeStatus, cluster, journals)
+
+/// The result has a cluster.
+Result<VolumeStatus> status_of_volume(const Host& host, const std::string& mount_point) {
+  TRY(const CommandOutput done, host.capture({.words = {host.program("corral"), "status", "--json", mount_point}}));
+  Result<VolumeStatus> status = decode<VolumeStatus>(nlohmann::json::parse(done.output, nullptr, false));
+  if (!status || !status->cluster) return fail(EIO, "cannot list the nodes of {}: {}", mount_point, done.errors);
+  return status;
 }
 
 /// A mount accepts this command only while it has no incarnation (MountConsole::answer()).
 std::optional<std::string> absence_of(const MountEntry& mount) {
-  const nlohmann::json reason = field_at(ask(mount, "absence").value_or(nlohmann::json::object()), "/reason");
-  return reason.is_string() ? std::optional(reason.get<std::string>()) : std::nullopt;
+  const auto absence = reply_as<reports::Absence>(ask(mount, "absence"));
+  return absence ? std::optional(absence->reason) : std::nullopt;
 }
 
 }  // namespace
@@ -49,14 +73,13 @@ std::optional<MountEntry> mount_on(const std::string& directory) {
 }
 
 std::string mount_problem(const MountEntry& mount) {
-  const Result<nlohmann::json> status = ask(mount, "status");
+  const Result<reports::Status> status = ask_status(mount);
   if (!status && status.error().code() != ETIMEDOUT)
     if (const std::optional<std::string> reason = absence_of(mount))
       return "the cluster has lost this node: " + *reason;
   if (!status) return "the mount process does not reply: " + status.error().describe();
-  if (field_at(*status, "/withdrawn") == true)
-    return "the mount has withdrawn: " + field_at(*status, "/withdraw_reason").dump();
-  if (field_at(*status, "/cluster/serving") != true) return "this node is not a serving member of the volume's cluster";
+  if (status->withdrawn) return "the mount has withdrawn: " + json_line(status->withdraw_reason);
+  if (!status->cluster || !status->cluster->serving) return "this node is not a serving member of the volume's cluster";
   return {};
 }
 
@@ -64,12 +87,12 @@ bool has_lost_incarnation(dev_t device) {
   MountEntry mount;
   mount.device_major = major(device);
   mount.device_minor = minor(device);
-  if (const Result<nlohmann::json> status = ask(mount, "status")) return field_at(*status, "/withdrawn") == true;
+  if (const Result<reports::Status> status = ask_status(mount)) return status->withdrawn;
   return absence_of(mount).has_value();
 }
 
 bool has_exited(const MountEntry& mount) {
-  const Result<nlohmann::json> status = ask(mount, "status");
+  const Result<reports::Status> status = ask_status(mount);
   return !status && (status.error().code() == ENOENT || status.error().code() == ECONNREFUSED);
 }
 
@@ -136,10 +159,10 @@ Result<FileDescriptor> SharedVolume::open_root() {
   return open_if_mounted();
 }
 
-nlohmann::json SharedVolume::local_status() const {
+Result<reports::Status> SharedVolume::local_status() const {
   const std::optional<MountEntry> mount = mount_on(mount_point_);
-  if (!mount || !mount->is_corral()) return nlohmann::json::object();
-  return ask(*mount, "status").value_or(nlohmann::json::object());
+  if (!mount || !mount->is_corral()) return fail(ENOENT);
+  return ask_status(*mount);
 }
 
 std::string SharedVolume::problem() {
@@ -158,56 +181,50 @@ std::string SharedVolume::problem() {
 }
 
 Result<std::uint64_t> SharedVolume::incarnation() const {
-  const nlohmann::json number = field_at(local_status(), "/cluster/incarnation");
-  if (!number.is_number_unsigned()) return fail(EIO, "the mount on {} is not a member of its cluster", mount_point_);
-  return number.get<std::uint64_t>();
+  const Result<reports::Status> status = local_status();
+  if (!status || !status->cluster) return fail(EIO, "the mount on {} is not a member of its cluster", mount_point_);
+  return status->cluster->incarnation;
 }
 
 Result<SharedVolume::Members> SharedVolume::members() const {
-  TRY(const CommandOutput done, host_.capture({.words = {host_.program("corral"), "status", "--json", mount_point_}}));
-  const nlohmann::json nodes =
-      field_at(nlohmann::json::parse(done.output, nullptr, /*allow_exceptions=*/false), "/cluster/nodes");
-  if (!nodes.is_array()) return fail(EIO, "cannot list the nodes of {}: {}", mount_point_, done.errors);
+  TRY(const VolumeStatus status, status_of_volume(host_, mount_point_));
   Members members;
-  for (const nlohmann::json& node : nodes) {
-    if (const nlohmann::json state = field_at(node, "/state"); state != "online" && state != "silent") continue;
-    const nlohmann::json number = field_at(node, "/incarnation");
-    const nlohmann::json name = field_at(node, "/name");
-    if (!number.is_number_unsigned() || !name.is_string())
-      return fail(EIO, "cannot identify a node of {}: {}", mount_point_, node.dump());
-    members[number.get<std::uint64_t>()] = name.get<std::string>();
+  for (const ListedNode& node : status.cluster->nodes) {
+    if (node.state != "online" && node.state != "silent") continue;
+    if (node.incarnation == 0) return fail(EIO, "cannot identify a node of {}: {}", mount_point_, json_line(node));
+    members[node.incarnation] = node.name;
   }
   return members;
 }
 
-bool SharedVolume::leads() const {
-  return field_at(local_status(), "/cluster/leader") == true;
+std::optional<std::uint64_t> SharedVolume::led_view() const {
+  const Result<reports::Status> status = local_status();
+  if (!status || !status->cluster || !status->cluster->membership || !status->cluster->membership->leader)
+    return std::nullopt;
+  return status->cluster->membership->view;
 }
 
 Result<> SharedVolume::keep_spare_journals() {
-  const nlohmann::json local = local_status();
-  const nlohmann::json view = field_at(local, "/cluster/view");
-  if (field_at(local, "/cluster/leader") != true || !view.is_number_unsigned() || view == view_with_spares_) return {};
+  const std::optional<std::uint64_t> view = led_view();
+  if (!view || view == view_with_spares_) return {};
 
-  TRY(const CommandOutput done, host_.capture({.words = {host_.program("corral"), "status", "--json", mount_point_}}));
-  const nlohmann::json status = nlohmann::json::parse(done.output, nullptr, /*allow_exceptions=*/false);
-  const nlohmann::json nodes = field_at(status, "/cluster/nodes");
-  const std::size_t journals = field_at(status, "/journals").size();
-  if (!nodes.is_array() || journals == 0) return fail(EIO, "cannot count the free journals: {}", done.errors);
+  TRY(const VolumeStatus status, status_of_volume(host_, mount_point_));
+  const std::size_t journals = status.journals.size();
+  if (journals == 0) return fail(EIO, "cannot count the free journals of {}", mount_point_);
   const std::size_t used =
-      std::ranges::count_if(nodes, [](const nlohmann::json& node) { return field_at(node, "/state") != "offline"; });
+      std::ranges::count_if(status.cluster->nodes, [](const ListedNode& node) { return node.state != "offline"; });
   if (const std::size_t wanted = std::min(used + kSpareJournals, kMostJournals); wanted > journals) {
     TRY_VOID(host_.run({.words = {host_.program("corral"), "journals", "add", "-j", std::to_string(wanted - journals),
                                   mount_point_}}));
     log_.info("added journals: {} of {} are in use", used, wanted);
   }
-  view_with_spares_ = view.get<std::uint64_t>();
+  view_with_spares_ = *view;
   return {};
 }
 
 Result<> SharedVolume::check_release() const {
   if (!mount_on(mount_point_)) return {};
-  if (const nlohmann::json status = local_status(); status.empty() || status.contains("release")) return {};
+  if (const Result<reports::Status> status = local_status(); !status || status->release) return {};
   return fail(ENOTSUP,
               "the mount runs release 0.3.0 or older, which this driver does not support; upgrade the mount with the "
               "driver of release 0.4.0 first, or drain this node and unmount {}",
@@ -216,11 +233,11 @@ Result<> SharedVolume::check_release() const {
 
 Result<> SharedVolume::upgrade_mount() const {
   if (!mount_on(mount_point_)) return {};
-  const nlohmann::json pid = field_at(local_status(), "/pid");
-  if (!pid.is_number()) return fail(EAGAIN, "cannot upgrade the mount: its process does not reply");
+  const Result<reports::Status> status = local_status();
+  if (!status) return fail(EAGAIN, "cannot upgrade the mount: its process does not reply");
   const std::string program = host_.program("mount.corral");
   std::error_code error;
-  if (std::filesystem::equivalent(fmt::format("/proc/{}/exe", pid.dump()), program, error)) return {};
+  if (std::filesystem::equivalent(fmt::format("/proc/{}/exe", status->pid), program, error)) return {};
   TRY_VOID(host_.run({.words = {host_.program("corral"), "upgrade", "--program", program, mount_point_}}));
   log_.info("upgraded the mount");
   return {};

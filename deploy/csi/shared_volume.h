@@ -10,12 +10,11 @@
 #include <optional>
 #include <string>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/log.h"
 #include "base/mount_table.h"
 #include "deploy/csi/configuration.h"
 #include "deploy/csi/host.h"
+#include "fs/control/reports/status.h"
 
 namespace corral::csi {
 
@@ -58,7 +57,7 @@ class SharedVolume {
 
   /// Whether the volume is mounted here and this node leads its cluster. The leader does the periodic work, which is
   /// harmless if two nodes do it.
-  bool leads() const;
+  bool leads() const { return led_view().has_value(); }
 
   /// On the leader, adds journals until two are free. A node cannot add the journal that it needs to mount. One thread
   /// calls this periodically, and it reads the disk only after the membership has changed.
@@ -73,7 +72,9 @@ class SharedVolume {
  private:
   Result<> mount() const;
   /// The mount's reply on its control socket, or an empty object.
-  nlohmann::json local_status() const;
+  Result<reports::Status> local_status() const;
+  /// The view's number, if this node is its leader.
+  std::optional<std::uint64_t> led_view() const;
 
   const Host& host_;
   VolumeSettings settings_;

@@ -7,6 +7,7 @@
 #include <sys/time.h>
 
 #include "base/file_descriptor.h"
+#include "fs/control/reports/status.h"
 #include "fs/control/unix_address.h"
 
 namespace corral {
@@ -64,12 +65,15 @@ Result<nlohmann::json> exchange(const std::string& socket_path, const nlohmann::
   nlohmann::json answer = nlohmann::json::parse(text, nullptr, false);
   if (!answer.is_object() || !answer.contains("ok"))
     return fail(EPROTO, "{}: the reply of the mount process is invalid", socket_path);
-  if (answer["ok"] != true) return fail(EINVAL, "{}", answer.value("error", "the mount process refused the request"));
+  if (answer["ok"] != true)
+    return fail(EINVAL, "{}", decode<std::string>(answer["error"]).value_or("the mount process refused the request"));
   answer.erase("ok");
   return answer;
 }
 
 }  // namespace
+
+template Result<reports::Status> decode(const nlohmann::json&);
 
 Result<nlohmann::json> ask_mount(const std::string& socket_path, const nlohmann::json& request,
                                  std::chrono::milliseconds limit) {

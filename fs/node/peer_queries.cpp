@@ -4,11 +4,25 @@
 
 #include <unistd.h>
 
-#include "base/json_fields.h"
-
 namespace corral {
 
 using nlohmann::json;
+
+namespace {
+struct QueryMessage {
+  std::string type{};
+  std::optional<std::uint64_t> number{};
+  std::optional<std::uint32_t> uid{};
+  std::optional<json> question{};
+  std::optional<json> reply{};
+  std::optional<json> news{};
+};
+JSON_KEYS(QueryMessage, type, number, uid, question, reply, news)
+
+QueryMessage reply_message(std::uint64_t number, json reply) {
+  return {.type = "reply", .number = number, .reply = std::move(reply)};
+}
+}  // namespace
 
 Task<bool> sleep_unless_stopped(Executor& executor, Duration time, std::stop_token stop) {
   Event stopped(executor);
@@ -39,9 +53,8 @@ std::vector<Member> PeerQueries::members() const {
 }
 
 bool PeerQueries::send(Member to, const json& message) {
-  const std::string text = json_fields::dump(message);
+  const std::string text = json_line(message);
   const auto bytes = std::as_bytes(std::span(text));
-  // This node parses the text too, because that changes the types of numbers.
   if (to == self()) {
     received(to, bytes);
     return true;
@@ -52,7 +65,7 @@ bool PeerQueries::send(Member to, const json& message) {
 
 void PeerQueries::tell_all(const json& news) {
   for (const Member& member : members())
-    if (member != self()) send(member, {{"type", "news"}, {"news", news}});
+    if (member != self()) send(member, QueryMessage{.type = "news", .news = news});
 }
 
 Task<PeerReplies> PeerQueries::ask_all(json question, Duration limit, std::stop_token stop, PeerReplies earlier) {
@@ -68,8 +81,8 @@ Task<PeerReplies> PeerQueries::ask_all(json question, Duration limit, std::stop_
   if (node_ != nullptr)
     for (const Member& dead : node_->unrecovered())
       add(dead, "it has died, and its journal is not replayed yet");
-  const json message = {
-      {"type", "question"}, {"number", number}, {"uid", geteuid()}, {"question", std::move(question)}};
+  const json message =
+      QueryMessage{.type = "question", .number = number, .uid = geteuid(), .question = std::move(question)};
   for (const Member& member : members()) {
     PeerReply& entry = add(member, "it has not replied in time, and may hang");
     const auto before = std::ranges::find(earlier, entry.slot, &PeerReply::slot);
@@ -87,7 +100,7 @@ Task<PeerReplies> PeerQueries::ask_all(json question, Duration limit, std::stop_
     in_time = co_await replied_.wait_until(due);
   Question closed = std::move(questions_.extract(number).mapped());
   for (const Member& member : closed.awaited)
-    send(member, {{"type", "cancel"}, {"number", number}});
+    send(member, QueryMessage{.type = "cancel", .number = number});
   PeerReplies replies;
   replies.reserve(closed.replies.size());
   for (auto& [member, entry] : closed.replies)
@@ -98,31 +111,28 @@ Task<PeerReplies> PeerQueries::ask_all(json question, Duration limit, std::stop_
 void PeerQueries::settle(Question& question, Member from, json reply) {
   if (question.awaited.erase(from) == 0) return;
   PeerReply& entry = question.replies.at(from);
-  entry.missing = reply.is_object() ? json_fields::text(reply, "error") : "its reply is invalid";
+  entry.missing = decode<PeerRefusal>(reply).value_or(PeerRefusal{"its reply is invalid"}).error;
   if (entry.missing.empty()) entry.reply = std::move(reply);
   replied_.notify_all();
 }
 
-void PeerQueries::received(Member from, std::span<const std::byte> message) {
-  const std::string_view text(reinterpret_cast<const char*>(message.data()), message.size());
-  handle(from, json::parse(text, nullptr, false));
-}
-
-void PeerQueries::handle(Member from, const json& message) {
-  const std::string type = json_fields::text(message, "type");
-  const std::uint64_t number = json_fields::number(message, "number");
+void PeerQueries::received(Member from, std::span<const std::byte> bytes) {
+  const std::string_view text(reinterpret_cast<const char*>(bytes.data()), bytes.size());
+  const QueryMessage message = decode<QueryMessage>(json::parse(text, nullptr, false)).value_or(QueryMessage());
+  const std::string& type = message.type;
+  const std::uint64_t number = message.number.value_or(0);
   if (type == "question") {
     // Only root sees the activity of other users.
-    if (const std::uint64_t uid = json_fields::number(message, "uid"); uid == 0 || uid == geteuid())
-      replying_.spawn(reply(from, number, json_fields::field(message, "question")));
+    if (message.uid == 0u || message.uid == geteuid())
+      replying_.spawn(reply(from, number, message.question.value_or(json())));
     else
-      send(from, {{"type", "reply"}, {"number", number}, {"reply", {{"error", "another user has mounted it"}}}});
+      send(from, reply_message(number, PeerRefusal{"another user has mounted it"}));
   } else if (const auto open = questions_.find(number); type == "reply" && open != questions_.end()) {
-    settle(open->second, from, json_fields::field(message, "reply"));
+    settle(open->second, from, message.reply.value_or(json()));
   } else if (const auto running = answering_.find({from, number}); type == "cancel" && running != answering_.end()) {
     running->second.request_stop();
   } else if (type == "news") {
-    listener_.heard(json_fields::field(message, "news"));
+    listener_.heard(message.news.value_or(json()));
   }
 }
 
@@ -130,13 +140,13 @@ Task<void> PeerQueries::reply(Member to, std::uint64_t number, json question) {
   const std::stop_token stop = answering_[{to, number}].get_token();
   json answer = co_await listener_.answer(std::move(question), stop);
   answering_.erase({to, number});
-  if (!stop.stop_requested() && !send(to, {{"type", "reply"}, {"number", number}, {"reply", std::move(answer)}}))
-    send(to, {{"type", "reply"}, {"number", number}, {"reply", {{"error", "its reply is too long"}}}});
+  if (!stop.stop_requested() && !send(to, reply_message(number, std::move(answer))))
+    send(to, reply_message(number, PeerRefusal{"its reply is too long"}));
 }
 
 void PeerQueries::disconnected(Member peer) {
   for (auto& [number, question] : questions_)
-    settle(question, peer, {{"error", "its link has broken"}});
+    settle(question, peer, PeerRefusal{"its link has broken"});
   for (auto& [key, stop] : answering_)
     if (key.first == peer) stop.request_stop();
 }

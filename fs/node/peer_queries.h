@@ -12,9 +12,8 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json.hpp>
-
 #include "base/async/sync.h"
+#include "base/json_struct.h"
 #include "fs/node/cluster_node.h"
 
 namespace corral {
@@ -28,6 +27,25 @@ struct PeerReply {
 };
 using PeerReplies = std::vector<PeerReply>;
 
+/// The reply of a node that takes no part. That node counts as missing.
+struct PeerRefusal {
+  std::string error{};
+};
+JSON_KEYS(PeerRefusal, error)
+
+/// Pairs each node with its reply as a struct, which is empty for a missing node. An invalid reply makes its node
+/// missing.
+template <class Reply>
+std::vector<std::pair<const PeerReply&, Reply>> decode_replies(PeerReplies& replies) {
+  std::vector<std::pair<const PeerReply&, Reply>> decoded;
+  for (PeerReply& peer : replies) {
+    Result<Reply> reply = peer.missing.empty() ? decode<Reply>(peer.reply) : Reply();
+    if (!reply) peer.missing = "its reply is invalid: " + reply.error().describe();
+    decoded.emplace_back(peer, std::move(reply).value_or(Reply()));
+  }
+  return decoded;
+}
+
 /// Returns false if `stop` has ended the sleep early.
 Task<bool> sleep_unless_stopped(Executor& executor, Duration time, std::stop_token stop);
 
@@ -35,7 +53,7 @@ class PeerQueries final : public LinkUser {
  public:
   struct Listener {
     /// Replies to a question of any node, also this one. `stop` is requested if the asker no longer waits. The frame
-    /// may be destroyed wherever it waits. A reply with "error" makes this node count as missing.
+    /// may be destroyed wherever it waits.
     std::function<Task<nlohmann::json>(nlohmann::json question, std::stop_token stop)> answer;
     /// Takes what another node has passed to tell_all().
     std::function<void(const nlohmann::json& news)> heard;
@@ -53,7 +71,7 @@ class PeerQueries final : public LinkUser {
   Member self() const { return node_ != nullptr ? node_->self() : Member{}; }
   const std::string& own_name() const { return own_name_; }
 
-  void received(Member from, std::span<const std::byte> message) override;
+  void received(Member from, std::span<const std::byte> bytes) override;
   void connected(Member /*peer*/) override {}
   void disconnected(Member peer) override;
 
@@ -64,7 +82,6 @@ class PeerQueries final : public LinkUser {
   };
   std::vector<Member> members() const;
   bool send(Member to, const nlohmann::json& message);
-  void handle(Member from, const nlohmann::json& message);
   Task<void> reply(Member to, std::uint64_t number, nlohmann::json question);
   void settle(Question& question, Member from, nlohmann::json reply);
 

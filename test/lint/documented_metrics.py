@@ -63,17 +63,17 @@ class Rule(NamedTuple):
 
 
 def families() -> list[Family]:
-    """A family's name is followed by its type or its place in the report, and then by its help text."""
+    """A family's name is followed by its help text, or by its type and then its help text."""
     source = SOURCE.read_text()
-    counters = set(METRIC.findall(" ".join(re.findall(r"Family k\w*Counters\[\] = \{(.*?)\n\};", source, re.DOTALL))))
+    unlabelled = {name: kind for kind, name in re.findall(r'add_(counter|gauge)\(out, "(\w+)"', source)}
     texts = strings(source)
     found = []
     for index, name in enumerate(texts):
         if not METRIC.fullmatch(name):
             continue
-        kind = texts[index + 1] if texts[index + 1] in SUFFIXES else "counter" if name in counters else "gauge"
-        at = index + (2 if texts[index + 1] in SUFFIXES or texts[index + 1].startswith("/") else 1)
-        sample = next((text for text in texts[at + 1:at + 3] if '="' in text), "")
+        kind = texts[index + 1] if texts[index + 1] in SUFFIXES else unlabelled.get(name, "gauge")
+        at = index + (2 if texts[index + 1] in SUFFIXES else 1)
+        sample = next((text for text in texts[at + 1:at + 3] if '="' in text and name not in unlabelled), "")
         labels = ["service"] if name in ("corral_service_here", "corral_service_running",
                                          "corral_service_standby_nodes") else re.findall(r'(\w+)="', sample)
         found.append(Family(name, kind, labels, texts[at]))

@@ -4,9 +4,9 @@
 
 namespace corral {
 
-std::string damaged_path(const nlohmann::json& entry, const std::string& directory, const std::string& root) {
-  if (!entry.value("path", nlohmann::json()).is_string()) return "";
-  const std::string path = entry.value("path", "");
+std::string damaged_path(const reports::DamagedObject& object, const std::string& directory, const std::string& root) {
+  if (!object.path) return "";
+  const std::string& path = *object.path;
   if (!path.starts_with('/')) return escaped(path) + ": ";
   // The mount has escaped the path already.
   const std::string shown = root == "/" ? "" : escaped(root);
@@ -14,18 +14,16 @@ std::string damaged_path(const nlohmann::json& entry, const std::string& directo
   return escaped(directory + path.substr(shown.size())) + ": ";
 }
 
-std::vector<DamageText> describe_damage(const nlohmann::json& damage, const std::string& directory,
+std::vector<DamageText> describe_damage(const reports::Damage& damage, const std::string& directory,
                                         const std::string& root) {
   std::vector<DamageText> texts;
-  if (!damage.is_object()) return texts;
   const std::string scrub = "corral scrub " + (directory.empty() || root != "/" ? "MOUNTPOINT" : escaped(directory));
-  for (const nlohmann::json& entry : damage.value("entries", nlohmann::json::array())) {
-    const std::string kind = entry.value("kind", "");
+  for (const reports::DamageEntry& entry : damage.entries) {
+    const std::string& kind = entry.object.kind;
     std::string advice = scrub + " says what a repair would lose";
     if (kind == "data") advice = scrub + " --data gives the file's present path; delete or restore that file";
     if (kind == "resource-group" || kind == "leftover") advice = "run fsck.corral when no node has the volume mounted";
-    texts.push_back(
-        {damaged_path(entry, directory, root) + escaped(entry.value("problem", "")), advice, kind != "leftover"});
+    texts.push_back({damaged_path(entry.object, directory, root) + escaped(entry.problem), advice, kind != "leftover"});
   }
   return texts;
 }

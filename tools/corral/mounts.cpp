@@ -10,6 +10,7 @@
 #include "base/disk/open_device.h"
 #include "base/mount_table.h"
 #include "fs/control/control_socket.h"
+#include "tools/corral/insight/user_names.h"
 
 namespace corral {
 
@@ -58,8 +59,13 @@ Result<nlohmann::json> CorralMount::ask(const nlohmann::json& request) const {
   return ask_mount(control_socket_path(device_major, device_minor), request, kAnswerLimit);
 }
 
+Result<reports::Status> CorralMount::status() const {
+  return reply_as<reports::Status>(ask({{"command", "status"}}));
+}
+
 Result<nlohmann::json> CorralMount::ask_cluster(const nlohmann::json& request, std::chrono::milliseconds extra) const {
   auto answer = ask_mount(control_socket_path(device_major, device_minor), request, kAnswerLimit + extra);
+  if (answer) add_user_names(*answer);
   if (answer) return answer;
   const int code = answer.error().code();
   if (geteuid() != 0 && (code == EACCES || code == ENOENT))
@@ -69,9 +75,10 @@ Result<nlohmann::json> CorralMount::ask_cluster(const nlohmann::json& request, s
   return answer;
 }
 
-nlohmann::json CorralMount::absence(const Error& refusal) const {
+std::optional<reports::Absence> CorralMount::absence(const Error& refusal) const {
   if (refusal.code() == ETIMEDOUT) return {};
-  return ask({{"command", "absence"}}).value_or(nlohmann::json());
+  const auto reply = reply_as<reports::Absence>(ask({{"command", "absence"}}));
+  return reply ? std::optional(*reply) : std::nullopt;
 }
 
 Result<nlohmann::json> CorralMount::command(const nlohmann::json& request) const {

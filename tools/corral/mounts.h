@@ -8,6 +8,7 @@
 #include <vector>
 
 #include "fs/control/control_client.h"
+#include "fs/control/reports/status.h"
 
 namespace corral {
 
@@ -21,11 +22,13 @@ struct CorralMount {
 
   /// Asks the mount's process; see ask_mount().
   Result<nlohmann::json> ask(const nlohmann::json& request) const;
-  /// For a command of fs/mount/insight/mount_insight.h, which takes `extra` longer. The errors say what to do.
+  Result<reports::Status> status() const;
+  /// For a command of fs/mount/insight/mount_insight.h, which takes `extra` longer. The reply has the names of users,
+  /// and the errors say what to do.
   Result<nlohmann::json> ask_cluster(const nlohmann::json& request, std::chrono::milliseconds extra = {}) const;
-  /// After a question has failed with `refusal`: "device", "reason" and "poor_links" of a mount that the cluster has
-  /// lost. Null for any other; one that hangs is not waited for again.
-  nlohmann::json absence(const Error& refusal) const;
+  /// After a request has failed with `refusal`. Empty unless the cluster has lost the mount. A mount that hangs is not
+  /// waited for again.
+  std::optional<reports::Absence> absence(const Error& refusal) const;
   /// Has it do something that takes its time; see command_mount().
   Result<nlohmann::json> command(const nlohmann::json& request) const;
 };

@@ -4,9 +4,7 @@
 #include <functional>
 #include <string>
 
-#include <nlohmann/json.hpp>
-
-#include "base/result.h"
+#include "base/json_struct.h"
 
 namespace corral {
 
@@ -21,5 +19,12 @@ int report(const std::string& target, const Result<>& result);
 /// status: 0 or kFailed.
 int report_answer(const Result<nlohmann::json>& answer, bool json,
                   const std::function<void(const nlohmann::json& answer)>& in_words);
+
+/// The same for a struct of fs/control/reports/.
+template <JsonStruct Report>
+int report_answer(const Result<Report>& answer, bool json, std::invocable<const Report&> auto in_words) {
+  if (!answer) return report_answer(std::unexpected(answer.error()), json, {});
+  return report_answer(nlohmann::json(*answer), json, [&](const nlohmann::json&) { in_words(*answer); });
+}
 
 }  // namespace corral

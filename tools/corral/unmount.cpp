@@ -68,8 +68,8 @@ Result<> unmount_within(const std::string& directory, Duration limit) {
 }
 
 FileDescriptor process_of(const CorralMount& mount) {
-  const auto answer = mount.ask({{"command", "status"}});
-  const pid_t process = answer ? answer->value("pid", 0) : 0;
+  const auto answer = mount.status();
+  const pid_t process = answer ? answer->pid : 0;
   return process > 0 ? handle_of(process) : FileDescriptor();
 }
 

@@ -1,4 +1,4 @@
-/// The command "services" and its replies. corral-service(8) describes the fields of the list.
+/// The command "services" and its replies.
 #pragma once
 
 #include <set>

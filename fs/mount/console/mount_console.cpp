@@ -83,38 +83,38 @@ std::string MountConsole::own_name() const {
   return parts_.arguments.node.name.empty() ? host_name().value_or("") : parts_.arguments.node.name;
 }
 
-nlohmann::json MountConsole::counters() const {
-  nlohmann::json counters = report_->counters();
+reports::Counters MountConsole::counters() const {
+  reports::Counters counters = report_->counters();
   insight_->add_to_counters(counters);
   return counters;
 }
 
 /// Adds what outlives an incarnation.
-void MountConsole::complete_status(nlohmann::json& status) const {
+reports::Status MountConsole::status() const {
+  reports::Status status = report_->status();
   parts_.services.add_to(status);
   insight_->add_to_status(status);
-  status["rejoins"] = rejoins_;
-  status["last_rejoin_seconds"] = last_rejoin_seconds_;
-  status["lost_changes"] = summarize_losses(parts_.front->continuity().losses());
-  status["dead_descriptors"] = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
-  status["release"] = cluster::release_version();
-  status["program_replaced"] = running_program().ends_with(kDeletedMark);
-  status["missing_sync"] = parts_.missing_sync();
-  status["tracks_files"] = parts_.front->tracks_files();
-  status["options"] = describe_options(parts_.arguments);
-  status["supervised"] = parts_.is_supervised;
+  status.rejoins = rejoins_;
+  status.last_rejoin_seconds = last_rejoin_seconds_;
+  status.lost_changes = summarize_losses(parts_.front->continuity().losses());
+  status.dead_descriptors = list_remaining(dead_descriptors_, parts_.front->continuity().lost_handles());
+  status.release = cluster::release_version();
+  status.program_replaced = running_program().ends_with(kDeletedMark);
+  status.missing_sync = parts_.missing_sync();
+  status.tracks_files = parts_.front->tracks_files();
+  status.options = describe_options(parts_.arguments);
+  status.supervised = parts_.is_supervised;
   if (!parts_.is_supervised && parts_.arguments.restarts && parts_.arguments.rejoin)
-    status["supervisor_missing"] = geteuid() == 0
-                                       ? "it was upgraded in place or could not fork; unmount and mount it to get one"
-                                       : "an ordinary user's mount has none; mount as root to get one";
-  status["damage"] = summarize_damage(scrub_->damage());
+    status.supervisor_missing = geteuid() == 0
+                                    ? "it was upgraded in place or could not fork; unmount and mount it to get one"
+                                    : "an ordinary user's mount has none; mount as root to get one";
+  status.damage = summarize_damage(scrub_->damage());
+  return status;
 }
 
 std::string MountConsole::metrics() const {
   if (!report_) return open_metrics_of_lost_life(rejoins_);
-  nlohmann::json status = report_->status();
-  complete_status(status);
-  return open_metrics(status, counters());
+  return open_metrics(status(), counters());
 }
 
 void MountConsole::attach(MountLife& life, Front& front, KernelMount::DeviceNumber mount) {
@@ -172,7 +172,7 @@ void MountConsole::tell_event(std::string event, std::string json) {
 }
 
 std::string MountConsole::save_events() const {
-  return history_.answer().dump();
+  return nlohmann::json(history_.answer()).dump();
 }
 
 void MountConsole::note_sight(const std::string& json) {
@@ -185,7 +185,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (command_of(request) == "upgrade" || command_of(request) == "upgrade-result")
     co_return co_await parts_.upgrade(std::move(request));
   // This also works between incarnations, which is when operators need it.
-  if (command_of(request) == "events") co_return history_.answer();
+  if (command_of(request) == "events") co_return nlohmann::json(history_.answer());
   if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
   if (command_of(request) == "options")
     co_return nlohmann::json{{"given", parts_.arguments.given}, {"saved", save_options(parts_.arguments)}};
@@ -196,38 +196,39 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
     co_return nlohmann::json::object();
   }
   if (!report_ && command_of(request) == "absence")
-    co_return nlohmann::json{{"device", parts_.arguments.device},
-                             {"pid", getpid()},
-                             {"reason", why_absent()},
-                             {"poor_links", describe_links(poor_links_)}};
+    co_return nlohmann::json(reports::Absence{.device = parts_.arguments.device,
+                                              .pid = getpid(),
+                                              .reason = why_absent(),
+                                              .poor_links = describe_links(poor_links_)});
   if (!report_)
     co_return fail(ESHUTDOWN, "{}: the cluster has lost this node: {}", parts_.arguments.directory, why_absent());
   if (MountCommands::knows(request)) co_return co_await commands_->run(std::move(request), std::move(stop));
   const std::string command = command_of(request);
   if (MountInsight::knows(request)) co_return co_await insight_->run(std::move(request), std::move(stop));
-  if (command == "counters") co_return counters();
+  if (command == "counters") co_return nlohmann::json(counters());
   if (command == "scrub") co_return co_await scrub_->answer(std::move(request), std::move(stop));
   if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
-  CO_TRY(nlohmann::json answer, report_->answer(request));
-  if (command == "status") complete_status(answer);
-  if (command == "locks") insight_->add_to_locks(answer);
-  co_return answer;
+  if (command == "status") co_return nlohmann::json(status());
+  if (command == "lease") co_return report_->lease();
+  if (command != "locks")
+    co_return fail(EINVAL, "command \"{}\" is not known: there are status, locks and counters", command);
+  reports::Locks locks = report_->locks(request["all"] == true);
+  insight_->add_to_locks(locks);
+  co_return nlohmann::json(locks);
 }
 
 /// Logs each long-blocked process once.
 Task<void> MountConsole::report_waits() {
   std::set<std::uint32_t> told;
   while (!closing_.is_set()) {
-    const nlohmann::json waiting = report_ ? report_->waiting(kWaitWorthLogging) : nlohmann::json::array();
+    const auto waiting = report_ ? report_->waiting(kWaitWorthLogging) : std::vector<reports::WaitingProcess>();
     std::set<std::uint32_t> still;
     std::size_t news = 0;
-    for (const nlohmann::json& one : waiting) {
-      const auto process = one.at("process").get<std::uint32_t>();
-      still.insert(process);
-      if (told.contains(process) || ++news > MountReport::kMostWaiting) continue;
+    for (const reports::WaitingProcess& one : waiting) {
+      still.insert(one.process);
+      if (told.contains(one.process) || ++news > MountReport::kMostWaiting) continue;
       parts_.log.warning("{}: process {} ({}) has waited for {} s{}; see corral status and corral locks",
-                         parts_.arguments.directory, process, one.value("name", ""),
-                         one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one));
+                         parts_.arguments.directory, one.process, one.name, one.for_ms / 1000, describe_awaited(one));
     }
     if (news > MountReport::kMostWaiting)
       parts_.log.warning("{}: {} more processes have been blocked for a long time", parts_.arguments.directory,

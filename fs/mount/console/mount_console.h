@@ -15,8 +15,6 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/async/event_loop.h"
 #include "base/async/sync.h"
 #include "base/log.h"
@@ -102,8 +100,8 @@ class MountConsole {
   void open_control_socket(KernelMount::DeviceNumber mount, FileDescriptor listener);
   std::string why_absent() const;
   std::string own_name() const;
-  nlohmann::json counters() const;
-  void complete_status(nlohmann::json& status) const;
+  reports::Counters counters() const;
+  reports::Status status() const;
   std::string metrics() const;
   Task<Result<nlohmann::json>> answer(nlohmann::json request, std::stop_token stop);
   Task<void> listen_for_metrics(MetricsAddress address);

@@ -6,12 +6,12 @@
 #include <cstdint>
 #include <string>
 
-#include <nlohmann/json_fwd.hpp>
+#include "fs/control/reports/counters.h"
+#include "fs/control/reports/status.h"
 
 namespace corral {
 
-/// From the answers to "status" and "counters".
-std::string open_metrics(const nlohmann::json& status, const nlohmann::json& counters);
+std::string open_metrics(const reports::Status& status, const reports::Counters& counters);
 /// While a node that the cluster has lost is on its way back: there is nothing else to tell.
 std::string open_metrics_of_lost_life(std::uint64_t rejoins);
 

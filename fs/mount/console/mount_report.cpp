@@ -4,8 +4,8 @@
 #include <charconv>
 #include <map>
 #include <optional>
+#include <ranges>
 
-#include <nlohmann/json.hpp>
 #include <unistd.h>
 
 #include "base/async/longest_turn.h"
@@ -13,7 +13,6 @@
 #include "base/parse_number.h"
 #include "base/process/process_state.h"
 #include "dlm/cluster/area/differences.h"
-#include "fs/control/control_socket.h"
 #include "fs/core/space/quota_table.h"
 #include "fs/core/space/statfs_counters.h"
 #include "fs/mount/handover/this_program.h"
@@ -21,8 +20,6 @@
 #include "fs/node/wait_reasons.h"
 
 namespace corral {
-
-using nlohmann::json;
 
 namespace {
 
@@ -39,7 +36,7 @@ std::int64_t milliseconds(Duration duration) {
   return duration / std::chrono::milliseconds(1);
 }
 
-std::string_view type_name(std::uint64_t type) {
+const char* type_name(std::uint64_t type) {
   switch (static_cast<GlockType>(type)) {
     case GlockType::nondisk:
       return "nondisk";
@@ -65,7 +62,7 @@ std::string_view type_name(std::uint64_t type) {
   return "unknown";
 }
 
-std::string_view lockspace_name(dlm::LockspaceId lockspace) {
+const char* lockspace_name(dlm::LockspaceId lockspace) {
   if (lockspace == kGlocks) return "glock";
   if (lockspace == kPosixLocks) return "fcntl";
   if (lockspace == kFileLocks) return "flock";
@@ -73,35 +70,34 @@ std::string_view lockspace_name(dlm::LockspaceId lockspace) {
   return "unknown";
 }
 
-json owners_of(const std::vector<dlm::LockOwner>& owners) {
-  json list = json::array();
-  for (const dlm::LockOwner& owner : owners)
-    list.push_back({{"slot", owner.node.node.value}, {"lock", owner.lock.value}});
-  return list;
+reports::LockOwner describe(const dlm::LockOwner& owner) {
+  return {.slot = owner.node.node.value, .lock = owner.lock.value};
 }
 
-json describe(const dlm::DumpedLock& lock) {
-  return {{"slot", lock.owner.node.node.value},
-          {"lock", lock.owner.lock.value},
-          {"granted", lock.granted ? json(dlm::name(*lock.granted)) : json()},
-          {"requested", lock.requested ? json(dlm::name(*lock.requested)) : json()},
-          {"for_ms", milliseconds(lock.since)},
-          {"waits_for", owners_of(lock.waits_for)}};
+reports::LockOwner describe(const dlm::RangeOwner& owner) {
+  return {.slot = owner.node.node.value, .owner = owner.id};
 }
 
-json describe(const dlm::DumpedRange& range) {
-  json waits_for = json::array();
+reports::Lock describe(const dlm::DumpedLock& lock) {
+  reports::Lock shown{.owner = describe(lock.owner), .for_ms = milliseconds(lock.since)};
+  if (lock.granted) shown.granted.emplace(dlm::name(*lock.granted));
+  if (lock.requested) shown.requested.emplace(dlm::name(*lock.requested));
+  for (const dlm::LockOwner& owner : lock.waits_for)
+    shown.waits_for.push_back(describe(owner));
+  return shown;
+}
+
+reports::Range describe(const dlm::DumpedRange& range) {
+  reports::Range shown{.owner = describe(range.range.owner),
+                       .process = range.range.process,
+                       .mode = range.range.mode == dlm::RangeMode::write ? "write" : "read",
+                       .first = range.range.range.first,
+                       .last = range.range.range.last,
+                       .waiting = range.waiting,
+                       .for_ms = milliseconds(range.since)};
   for (const dlm::RangeOwner& owner : range.waits_for)
-    waits_for.push_back({{"slot", owner.node.node.value}, {"owner", owner.id}});
-  return {{"slot", range.range.owner.node.node.value},
-          {"owner", range.range.owner.id},
-          {"process", range.range.process},
-          {"mode", range.range.mode == dlm::RangeMode::write ? "write" : "read"},
-          {"first", range.range.range.first},
-          {"last", range.range.range.last},
-          {"waiting", range.waiting},
-          {"for_ms", milliseconds(range.since)},
-          {"waits_for", std::move(waits_for)}};
+    shown.waits_for.push_back(describe(owner));
+  return shown;
 }
 
 std::optional<std::uint64_t> parse_hexadecimal(std::string_view digits) {
@@ -113,11 +109,11 @@ std::optional<std::uint64_t> parse_hexadecimal(std::string_view digits) {
 
 /// Adds the type and the number that the resource's name contains: those of a glock, as glock_resource() writes them,
 /// or the number of the inode whose ranges are locked, as dlm::PosixLocks writes it.
-void add_name(const dlm::ResourceName& name, json& into) {
+void add_name(const dlm::ResourceName& name, reports::Resource& into) {
   if (name.lockspace() == kServiceLocks) return;
   if (const std::optional<GlockName> data = data_glock_of(name)) {
-    into["type"] = type_name(std::to_underlying(data->type));
-    into["number"] = data->number;
+    into.type = type_name(std::to_underlying(data->type));
+    into.number = data->number;
     return;
   }
   const std::string_view text = name.bytes();
@@ -127,43 +123,38 @@ void add_name(const dlm::ResourceName& name, json& into) {
                                                 : static_cast<std::uint64_t>(GlockType::inode);
   const auto number = parse_hexadecimal(slash == std::string_view::npos ? text : text.substr(slash + 1));
   if (!type || !number) return;
-  into["type"] = type_name(*type);
-  into["number"] = *number;
+  into.type = type_name(*type);
+  into.number = *number;
 }
 
-json describe(const dlm::DumpedResource& resource) {
-  json shown = {{"lockspace", lockspace_name(resource.name.lockspace())},
-                {"resource", resource.name.describe()},
-                {"master", resource.master ? json(resource.master->node.value) : json()},
-                {"locks", json::array()},
-                {"ranges", json::array()}};
+reports::Resource describe(const dlm::DumpedResource& resource) {
+  reports::Resource shown{.lockspace = lockspace_name(resource.name.lockspace()), .resource = resource.name.describe()};
+  if (resource.master) shown.master = resource.master->node.value;
   add_name(resource.name, shown);
-  json blocked_by = json::array();
   for (NodeId node : resource.blocked_by)
-    blocked_by.push_back(node.value);
-  shown["blocked_by"] = std::move(blocked_by);
+    shown.blocked_by.push_back(node.value);
   for (const dlm::DumpedLock& lock : resource.locks)
-    shown["locks"].push_back(describe(lock));
+    shown.locks.push_back(describe(lock));
   for (const dlm::DumpedRange& range : resource.ranges)
-    shown["ranges"].push_back(describe(range));
+    shown.ranges.push_back(describe(range));
   return shown;
 }
 
-json describe_paths(PathGate* gate) {
-  json list = json::array();
+std::vector<reports::DiskPath> describe_paths(PathGate* gate) {
+  std::vector<reports::DiskPath> list;
   if (gate == nullptr) return list;
   for (const PathReport& path : gate->report())
-    list.push_back({{"device", path.device},
-                    {"path", path.name},
-                    {"state", path.state},
-                    {"registered", path.registered},
-                    {"failure", path.failure},
-                    {"up", path.healthy()}});
+    list.push_back({.device = path.device,
+                    .path = path.name,
+                    .state = path.state,
+                    .registered = path.registered,
+                    .failure = path.failure,
+                    .up = path.healthy()});
   return list;
 }
 
-json requests_of(const Front& front) {
-  json requests = json::object();
+std::map<std::string, reports::RequestCounters> requests_of(const Front& front) {
+  std::map<std::string, reports::RequestCounters> requests;
   for (std::uint32_t opcode = 0; opcode < protocol::kOpcodes; ++opcode) {
     const std::uint64_t count = front.counters().requests[opcode];
     if (count == 0) continue;
@@ -173,9 +164,9 @@ json requests_of(const Front& front) {
     const auto& buckets = latency.buckets();
     const auto used = std::find_if(buckets.rbegin(), buckets.rend(), [](std::uint64_t n) { return n != 0; });
     requests[name != nullptr ? name : fmt::format("{}", opcode)] = {
-        {"count", count},
-        {"total_us", latency.total() / std::chrono::microseconds(1)},
-        {"latency_log2_us", json(std::vector<std::uint64_t>(buckets.begin(), used.base()))}};
+        .count = count,
+        .total_us = latency.total() / std::chrono::microseconds(1),
+        .latency_log2_us = {buckets.begin(), used.base()}};
   }
   return requests;
 }
@@ -195,56 +186,51 @@ std::vector<std::string> changing_glocks(Filesystem& filesystem) {
 }
 }  // namespace
 
-json describe_links(const std::vector<cluster::PoorLink>& links) {
-  json list = json::array();
+std::vector<reports::PoorLink> describe_links(const std::vector<cluster::PoorLink>& links) {
+  std::vector<reports::PoorLink> list;
+  list.reserve(links.size());
   for (const cluster::PoorLink& link : links)
-    list.push_back({{"node", link.name}, {"packet_bytes", link.packet_bytes}, {"trouble", link.describe()}});
+    list.push_back({.node = link.name, .packet_bytes = link.packet_bytes, .trouble = link.describe()});
   return list;
 }
 
-std::string describe_awaited(const json& waiting) {
+std::string describe_awaited(const reports::WaitingProcess& waiting) {
   std::string text;
-  if (const auto requests = waiting.value("requests", 1u); requests > 1)
-    text += fmt::format(", with {} requests", requests);
-  if (const std::string what = waiting.value("waits_for", ""); !what.empty()) text += ", for " + what;
-  if (const std::string reason = waiting.value("reason", ""); !reason.empty()) text += ": " + reason;
-  if (waiting.value("dying", false)) text += "; it was killed or is exiting, and ends when this call has finished";
+  if (waiting.requests > 1) text += fmt::format(", with {} requests", waiting.requests);
+  if (!waiting.waits_for.empty()) text += ", for " + waiting.waits_for;
+  if (!waiting.reason.empty()) text += ": " + waiting.reason;
+  if (waiting.dying.value_or(false)) text += "; it was killed or is exiting, and ends when this call has finished";
   return text;
 }
 
-Result<json> MountReport::answer(const json& request) const {
-  const std::string name = command_of(request);
-  if (name == "status") return status();
-  if (name == "lease") return describe_lease(parts_.node, parts_.listener, parts_.filesystem.volume().clock.now());
-  const auto all = request.find("all");
-  if (name == "locks") return locks(all != request.end() && *all == true);
-  return fail(EINVAL, "command \"{}\" is not known: there are status, locks and counters", name);
+Result<nlohmann::json> MountReport::lease() const {
+  return describe_lease(parts_.node, parts_.listener, parts_.filesystem.volume().clock.now());
 }
 
-json MountReport::status() const {
+reports::Status MountReport::status() const {
   const Volume& volume = parts_.filesystem.volume();
   const ondisk::SuperblockInfo& superblock = parts_.filesystem.superblock();
-  json named = waiting(kLongWait);
+  std::vector<reports::WaitingProcess> named = waiting(kLongWait);
   const std::size_t left_out = named.size() - std::min(named.size(), kMostWaiting);
-  named.erase(named.end() - static_cast<std::ptrdiff_t>(left_out), named.end());
-  return {{"device", parts_.device},
-          {"directory", parts_.directory},
-          {"pid", getpid()},
-          {"program", running_program()},
-          {"commit", source_commit()},
-          {"lock_table", superblock.lock_table},
-          {"lock_protocol", superblock.lock_protocol},
-          {"read_only", volume.options.read_only},
-          {"withdrawn", volume.withdrawn},
-          {"withdraw_reason", volume.withdraw_reason},
-          {"requests_running", parts_.front.dispatcher().running()},
-          {"log_lines_dropped", volume.log.sink().dropped_lines()},
-          {"frozen", frozen()},
-          {"stalls", stalls()},
-          {"paths", describe_paths(parts_.paths)},
-          {"waiting", std::move(named)},
-          {"waiting_left_out", left_out},
-          {"cluster", parts_.node == nullptr ? json() : membership()}};
+  named.resize(named.size() - left_out);
+  return {.device = parts_.device,
+          .directory = parts_.directory,
+          .pid = getpid(),
+          .program = running_program(),
+          .commit = source_commit(),
+          .lock_table = superblock.lock_table,
+          .lock_protocol = superblock.lock_protocol,
+          .read_only = volume.options.read_only,
+          .withdrawn = volume.withdrawn,
+          .withdraw_reason = volume.withdraw_reason,
+          .requests_running = parts_.front.dispatcher().running(),
+          .log_lines_dropped = volume.log.sink().dropped_lines(),
+          .frozen = frozen(),
+          .stalls = stalls(),
+          .paths = describe_paths(parts_.paths),
+          .waiting = std::move(named),
+          .waiting_left_out = left_out,
+          .cluster = parts_.node == nullptr ? std::nullopt : std::optional(membership())};
 }
 
 std::vector<std::string> MountReport::stalls() const {
@@ -259,8 +245,8 @@ std::vector<std::string> MountReport::stalls() const {
   return {};
 }
 
-json MountReport::waiting(Duration longer_than) const {
-  json list = json::array();
+std::vector<reports::WaitingProcess> MountReport::waiting(Duration longer_than) const {
+  std::vector<reports::WaitingProcess> list;
   std::map<std::uint32_t, std::size_t> places;  // in the list, by process
   std::optional<WaitReasons> reasons;           // made only when a process waits: it goes through all locks
   std::vector<RunningRequests::Waiting> requests = parts_.front.dispatcher().running_requests().waiting(longer_than);
@@ -269,19 +255,18 @@ json MountReport::waiting(Duration longer_than) const {
     const std::uint32_t process = process_of_thread(one.thread);
     const auto [place, is_new] = places.try_emplace(process != 0 ? process : one.thread, list.size());
     if (!is_new) {
-      ++list[place->second]["requests"].get_ref<json::number_unsigned_t&>();
+      ++list[place->second].requests;
       continue;
     }
     if (!reasons && parts_.node != nullptr) reasons.emplace(*parts_.node);
     const char* operation = protocol::opcode_name(one.opcode);
-    list.push_back({{"process", one.thread},
-                    {"name", first_line(fmt::format("/proc/{}/comm", one.thread))},
-                    {"operation", operation != nullptr ? operation : ""},
-                    {"for_ms", milliseconds(one.since)},
-                    {"waits_for", one.what},
-                    {"reason", reasons ? reason_for(one.opcode, one.what, *reasons) : ""},
-                    {"dying", one.is_dying},
-                    {"requests", 1u}});
+    list.push_back({.process = one.thread,
+                    .name = first_line(fmt::format("/proc/{}/comm", one.thread)),
+                    .operation = operation != nullptr ? operation : "",
+                    .for_ms = milliseconds(one.since),
+                    .waits_for = one.what,
+                    .reason = reasons ? reason_for(one.opcode, one.what, *reasons) : "",
+                    .dying = one.is_dying});
   }
   return list;
 }
@@ -290,135 +275,116 @@ std::string MountReport::reason_for(std::uint32_t opcode, const std::string& awa
                                     const WaitReasons& reasons) const {
   std::string own = reasons.of_lock(awaited);
   // A freeze does not block file locks.
-  if (const json freeze = frozen();
-      own.empty() && opcode != FUSE_SETLKW && freeze.is_object() && freeze.at("node").is_string())
-    own = fmt::format("node {} has frozen the volume", freeze.at("node").get<std::string>());
+  if (const auto freeze = frozen(); own.empty() && opcode != FUSE_SETLKW && freeze && freeze->node)
+    own = fmt::format("node {} has frozen the volume", *freeze->node);
   return reasons.of_node() + (own.empty() || reasons.of_node().empty() ? "" : "; ") + own;
 }
 
-/// "slot" and "node" are null where it is not known which node has frozen the volume, or is about to.
-json MountReport::frozen() const {
+std::optional<reports::Freeze> MountReport::frozen() const {
   const auto& frozen = parts_.filesystem.freezer().frozen();
   if (!frozen) return {};
-  json shown = {{"here", parts_.filesystem.freezer().frozen_here()},
-                {"since", frozen->since.seconds},
-                {"until", frozen->until != 0 ? json(frozen->until) : json()},
-                {"slot", nullptr},
-                {"node", nullptr}};
+  reports::Freeze shown{.here = parts_.filesystem.freezer().frozen_here(), .since = frozen->since.seconds};
+  if (frozen->until != 0) shown.until = frozen->until;
   if (!frozen->by) return shown;
-  shown["slot"] = frozen->by->value;
+  shown.slot = frozen->by->value;
   const cluster::Membership* membership = parts_.node == nullptr ? nullptr : parts_.node->membership();
   if (membership == nullptr) return shown;
   const cluster::Slot* slot = membership->core().monitor().slot(NodeId(frozen->by->value));
-  if (slot != nullptr && !slot->name.empty()) shown["node"] = slot->name;
+  if (slot != nullptr && !slot->name.empty()) shown.node = slot->name;
   return shown;
 }
 
-json MountReport::membership() const {
+reports::Node MountReport::membership() const {
   const ClusterNode& node = *parts_.node;
-  json shown = {{"slot", node.self().node.value},
-                {"incarnation", node.self().incarnation.value},
-                {"member", false},
-                {"serving", false},
-                {"lock_manager", node.lock_manager().describe_state()},
-                {"ended", node.end_reason() ? node.end_reason()->describe() : ""}};
-  json unrecovered = json::array();
+  reports::Node shown{.slot = node.self().node.value,
+                      .incarnation = node.self().incarnation.value,
+                      .lock_manager = node.lock_manager().describe_state(),
+                      .ended = node.end_reason() ? node.end_reason()->describe() : "",
+                      .poor_links = describe_links(node.poor_links())};
   for (const Member& member : dead_nodes_of(node))
-    unrecovered.push_back(member.node.value);
-  shown["not_recovered"] = std::move(unrecovered);
-  if (const cluster::Membership* membership = node.membership()) {
-    const cluster::MembershipCore& core = membership->core();
-    shown["member"] = core.phase() == cluster::MembershipCore::Phase::member;
-    shown["serving"] = membership->may_serve();
-    shown["view"] = core.view().number.value;
-    shown["leader"] = core.is_leader();
-    json& members = shown["members"] = json::array();
-    for (const Member& member : core.view().members)
-      if (core.monitor().holds(member))
-        members.push_back({{"node", node.name_of(member)},
-                           {"slot", member.node.value},
-                           {"release", cluster::release_of(*core.monitor().slot(member.node))}});
-    const auto seconds = [](Duration time) { return std::chrono::duration<double>(time).count(); };
-    const cluster::HeartbeatLatency& latency = membership->heartbeat_latency();
-    shown["heartbeat"] = {{"seconds", seconds(latency.latest())},
-                          {"recent_worst_seconds", seconds(latency.recent_worst())},
-                          {"worst_seconds", seconds(latency.worst())},
-                          {"slow", latency.recent_worst() >= core.timing().slow_heartbeat()}};
-    json not_fenced = json::array();
-    for (const auto& [victim, reason] : membership->fencing().not_fenced())
-      not_fenced.push_back({{"slot", victim.node.value}, {"reason", reason}});
-    shown["not_fenced"] = std::move(not_fenced);
-  }
-  shown["poor_links"] = describe_links(node.poor_links());
+    shown.not_recovered.push_back(member.node.value);
+  const cluster::Membership* membership = node.membership();
+  if (membership == nullptr) return shown;
+  const cluster::MembershipCore& core = membership->core();
+  shown.member = core.phase() == cluster::MembershipCore::Phase::member;
+  shown.serving = membership->may_serve();
+  shown.membership = reports::Membership{.view = core.view().number.value, .leader = core.is_leader()};
+  for (const Member& member : core.view().members)
+    if (core.monitor().holds(member))
+      shown.membership->members.push_back({.node = node.name_of(member),
+                                           .slot = member.node.value,
+                                           .release = cluster::release_of(*core.monitor().slot(member.node))});
+  const auto seconds = [](Duration time) { return std::chrono::duration<double>(time).count(); };
+  const cluster::HeartbeatLatency& latency = membership->heartbeat_latency();
+  shown.membership->heartbeat = {.seconds = seconds(latency.latest()),
+                                 .recent_worst_seconds = seconds(latency.recent_worst()),
+                                 .worst_seconds = seconds(latency.worst()),
+                                 .slow = latency.recent_worst() >= core.timing().slow_heartbeat()};
+  for (const auto& [victim, reason] : membership->fencing().not_fenced())
+    shown.membership->not_fenced.push_back({.slot = victim.node.value, .reason = reason});
   return shown;
 }
 
-json MountReport::locks(bool all) const {
-  json answer = {{"glocks_waited_for", changing_glocks(parts_.filesystem)}, {"resources", json::array()}};
+reports::Locks MountReport::locks(bool all) const {
+  reports::Locks answer{.glocks_waited_for = changing_glocks(parts_.filesystem)};
   if (parts_.node == nullptr) return answer;
   const dlm::Dump dump = parts_.node->lock_manager().dump(all ? dlm::DumpScope::all : dlm::DumpScope::waited_for);
-  answer["slot"] = dump.self.node.value;
-  answer["view"] = dump.view.number.value;
-  answer["lock_manager"] = dump.state;
-  answer["resources_left_out"] = dump.resources.size() - std::min(dump.resources.size(), kMostResources);
-  for (const dlm::DumpedResource& resource : dump.resources) {
-    if (answer["resources"].size() == kMostResources) break;
-    answer["resources"].push_back(describe(resource));
-  }
-  json names = json::object();
+  for (const dlm::DumpedResource& resource : dump.resources | std::views::take(kMostResources))
+    answer.resources.push_back(describe(resource));
+  answer.manager = reports::LockManager{.slot = dump.self.node.value,
+                                        .view = dump.view.number.value,
+                                        .lock_manager = dump.state,
+                                        .resources_left_out = dump.resources.size() - answer.resources.size()};
   if (const cluster::Membership* membership = parts_.node->membership()) {
     for (const cluster::Slot* slot : membership->core().monitor().occupied())
-      names[fmt::format("{}", slot->id.value)] = slot->name;
+      answer.manager->names[fmt::format("{}", slot->id.value)] = slot->name;
   }
-  answer["names"] = std::move(names);
   return answer;
 }
 
-json MountReport::counters() const {
+reports::Counters MountReport::counters() const {
   Filesystem& filesystem = parts_.filesystem;
   const FrontCounters& front = parts_.front.counters();
   const ExpiredWaits& expired = parts_.front.expired_waits();
   const GlockCounters& glocks = filesystem.glocks().counters();
   const BlockCache& cache = filesystem.volume().cache;
-  json answer = {{"time_us", filesystem.volume().clock.now().time_since_epoch() / std::chrono::microseconds(1)},
-                 {"requests", requests_of(parts_.front)},
-                 {"running", parts_.front.dispatcher().running()},
-                 {"errors", front.errors},
-                 {"deadlocks", parts_.front.deadlocks()},
-                 {"blocked_opens", parts_.front.blocked_opens()},
-                 {"expired_waits",
-                  {{"eof_page", expired.eof_page},
-                   {"padding_reader", expired.padding_reader},
-                   {"unasked_pages", expired.unasked_pages},
-                   {"locked_page", expired.locked_page}}},
-                 {"bytes_read", front.bytes_read},
-                 {"bytes_written", front.bytes_written},
-                 {"glocks",
-                  {{"hits", glocks.hits},
-                   {"waits", glocks.waits},
-                   {"promotes", glocks.promotes},
-                   {"demotes", glocks.demotes},
-                   {"callbacks", glocks.callbacks},
-                   {"held", filesystem.glocks().size()}}},
-                 {"longest_turn_seconds", std::chrono::duration<double>(longest_turn()).count()},
-                 {"cache", {{"bytes", cache.cached_bytes()}, {"limit_bytes", cache.limit_bytes()}}},
-                 {"inodes", {{"awake", filesystem.inodes().size()}, {"resting", filesystem.inodes().resting()}}}};
+  reports::Counters answer{.time_us = filesystem.volume().clock.now().time_since_epoch() / std::chrono::microseconds(1),
+                           .requests = requests_of(parts_.front),
+                           .running = parts_.front.dispatcher().running(),
+                           .errors = front.errors,
+                           .deadlocks = parts_.front.deadlocks(),
+                           .blocked_opens = parts_.front.blocked_opens(),
+                           .expired_waits = {{"eof_page", expired.eof_page},
+                                             {"padding_reader", expired.padding_reader},
+                                             {"unasked_pages", expired.unasked_pages},
+                                             {"locked_page", expired.locked_page}},
+                           .bytes_read = front.bytes_read,
+                           .bytes_written = front.bytes_written,
+                           .longest_turn_seconds = std::chrono::duration<double>(longest_turn()).count(),
+                           .glocks = {.hits = glocks.hits,
+                                      .waits = glocks.waits,
+                                      .promotes = glocks.promotes,
+                                      .demotes = glocks.demotes,
+                                      .callbacks = glocks.callbacks,
+                                      .held = filesystem.glocks().size()},
+                           .cache = {.bytes = cache.cached_bytes(), .limit_bytes = cache.limit_bytes()},
+                           .inodes = {.awake = filesystem.inodes().size(), .resting = filesystem.inodes().resting()}};
   if (const Journal* journal = filesystem.journal()) {
     const JournalCounters& counts = journal->counters();
-    answer["journal"] = {{"transactions", counts.transactions},
-                         {"flushes", counts.flushes},
-                         {"device_flushes", filesystem.device().flushes()},
-                         {"logged_blocks", counts.logged_blocks},
-                         {"revokes", counts.revokes},
-                         {"written_in_place", counts.written_in_place},
-                         {"waits_for_space", counts.waits_for_space},
-                         {"free_log_blocks", journal->free_log_blocks()}};
+    answer.journal = reports::JournalCounters{.transactions = counts.transactions,
+                                              .flushes = counts.flushes,
+                                              .device_flushes = filesystem.device().flushes(),
+                                              .logged_blocks = counts.logged_blocks,
+                                              .revokes = counts.revokes,
+                                              .written_in_place = counts.written_in_place,
+                                              .waits_for_space = counts.waits_for_space,
+                                              .free_log_blocks = journal->free_log_blocks()};
   }
   if (parts_.node != nullptr) {
     const dlm::LockManager& manager = parts_.node->lock_manager();
-    answer["locks"] = {{"held", manager.locks()},
-                       {"local_operations", manager.counters().local_operations},
-                       {"remote_operations", manager.counters().remote_operations}};
+    answer.locks = reports::LockCounters{.held = manager.locks(),
+                                         .local_operations = manager.counters().local_operations,
+                                         .remote_operations = manager.counters().remote_operations};
   }
   return answer;
 }

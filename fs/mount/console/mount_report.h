@@ -12,10 +12,10 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/disk/multipath/path_gate.h"
 #include "base/result.h"
+#include "fs/control/reports/counters.h"
+#include "fs/control/reports/locks.h"
 #include "fs/core/filesystem.h"
 #include "fs/fuse/front.h"
 #include "fs/node/cluster_node.h"
@@ -24,11 +24,10 @@ namespace corral {
 
 class WaitReasons;
 
-/// "poor_links" of a status.
-nlohmann::json describe_links(const std::vector<cluster::PoorLink>& links);
+std::vector<reports::PoorLink> describe_links(const std::vector<cluster::PoorLink>& links);
 
-/// How the sentence about one of a status's "waiting" goes on: ", for inode 22: behind node b". May be empty.
-std::string describe_awaited(const nlohmann::json& waiting);
+/// How the sentence about a waiting process continues: ", for inode 22: behind node b". May be empty.
+std::string describe_awaited(const reports::WaitingProcess& waiting);
 
 class MountReport {
  public:
@@ -44,22 +43,21 @@ class MountReport {
   };
   explicit MountReport(Parts parts) : parts_(std::move(parts)) {}
 
-  /// EINVAL for a command that there is not.
-  Result<nlohmann::json> answer(const nlohmann::json& request) const;
-  nlohmann::json status() const;
+  reports::Status status() const;
+  reports::Locks locks(bool all) const;
+  Result<nlohmann::json> lease() const;
   /// The processes that wait for other nodes, a freeze or a lock for longer than that: each once, with its oldest
   /// request and the reason as far as it is known. The longest first.
-  nlohmann::json waiting(Duration longer_than) const;
+  std::vector<reports::WaitingProcess> waiting(Duration longer_than) const;
   /// So many of them are named at a time.
   static constexpr std::size_t kMostWaiting = 10;
-  nlohmann::json counters() const;
+  reports::Counters counters() const;
 
  private:
-  nlohmann::json frozen() const;
+  std::optional<reports::Freeze> frozen() const;
   std::vector<std::string> stalls() const;
   std::string reason_for(std::uint32_t opcode, const std::string& awaited, const WaitReasons& reasons) const;
-  nlohmann::json membership() const;
-  nlohmann::json locks(bool all) const;
+  reports::Node membership() const;
 
   Parts parts_;
 };

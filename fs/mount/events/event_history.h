@@ -6,9 +6,8 @@
 #include <deque>
 #include <string>
 
-#include <nlohmann/json.hpp>
-
 #include "base/clock.h"
+#include "fs/control/reports/status.h"
 
 namespace corral {
 
@@ -20,9 +19,7 @@ class EventHistory {
 
   /// Adds a JSON object from fs/node/recovery_report.h.
   void add(const std::string& event, WallTime when);
-  /// Returns "events", oldest first and each with "time_ms" since 1970, and "left_out", the number of dropped older
-  /// ones.
-  nlohmann::json answer() const;
+  reports::Events answer() const;
   /// Continues the history of which this is the answer() as text.
   void restore(const std::string& answer);
 

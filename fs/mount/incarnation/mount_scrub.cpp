@@ -1,7 +1,5 @@
 #include "fs/mount/incarnation/mount_scrub.h"
 
-#include <nlohmann/json.hpp>
-
 #include "base/ondisk/field_table.h"
 #include "base/quoted.h"
 #include "fs/core/space/shared_totals.h"
@@ -18,25 +16,25 @@ constexpr std::size_t kPositionFields = 7;
 constexpr std::array kScrubStages{"system files", "files", "resource groups", "record", "done"};
 constexpr std::array kScrubRemedies{"repair", "repaired", "fsck", "restore"};
 
-json block_or_null(BlockNo block) {
-  return block ? json(block.value) : json();
+std::optional<std::uint64_t> block_or_null(BlockNo block) {
+  return block ? std::optional(block.value) : std::nullopt;
 }
 
-json describe_object(ondisk::DamageKind kind, BlockNo object, const std::string& path) {
-  return {{"kind", name_of(kind)},
-          {"inode", kind == ondisk::DamageKind::group ? json() : block_or_null(object)},
-          {"path", path.empty() ? json() : json(escaped(path))}};
+reports::DamagedObject describe_object(ondisk::DamageKind kind, BlockNo object, const std::string& path) {
+  return {.kind = std::string(name_of(kind)),
+          .inode = kind == ondisk::DamageKind::group ? std::nullopt : block_or_null(object),
+          .path = path.empty() ? std::nullopt : std::optional(escaped(path))};
 }
 
-json describe_verdict(const scrub::Verdict& verdict) {
-  json finding = describe_object(verdict.kind, verdict.object, verdict.path);
+reports::ScrubFinding describe_verdict(const scrub::Verdict& verdict) {
+  reports::ScrubFinding finding{.object = describe_object(verdict.kind, verdict.object, verdict.path),
+                                .remedy = kScrubRemedies.at(std::to_underlying(verdict.remedy))};
   const bool is_repairable = verdict.remedy <= scrub::Remedy::repaired;
-  finding["remedy"] = kScrubRemedies.at(std::to_underlying(verdict.remedy));
-  finding["losses"] = is_repairable ? json(verdict.losses) : json::array();
+  if (is_repairable) finding.losses = verdict.losses;
   for (const scrub::Problem& problem : verdict.problems)
-    finding["problems"].push_back({{"block", problem.block.value},
-                                   {"problem", escaped(problem.text)},
-                                   {"repair", is_repairable ? problem.repair : ""}});
+    finding.problems.push_back({.block = problem.block.value,
+                                .problem = escaped(problem.text),
+                                .repair = is_repairable ? problem.repair : ""});
   return finding;
 }
 
@@ -46,22 +44,14 @@ std::string describe_repair(const scrub::Verdict& verdict) {
                              fmt::join(verdict.losses, ", ")));
 }
 
-json encode_position(const scrub::Position& at) {
+std::vector<std::uint64_t> encode_position(const scrub::Position& at) {
   std::vector<std::uint64_t> numbers{
       std::to_underlying(at.stage), at.next, at.inode.value, at.file_block, at.in_data, at.inodes, at.unrepaired};
   numbers.insert(numbers.end(), at.places.begin(), at.places.end());
   return numbers;
 }
 
-Result<std::vector<std::uint64_t>> numbers_in(const json& request, const char* field) {
-  const json list = request.value(field, json::array());
-  if (!list.is_array() || !std::ranges::all_of(list, &json::is_number_unsigned))
-    return fail(EINVAL, "\"{}\" must be a list of numbers", field);
-  return list.get<std::vector<std::uint64_t>>();
-}
-
-Result<scrub::Position> decode_position(const json& request) {
-  TRY(const auto numbers, numbers_in(request, "position"));
+Result<scrub::Position> decode_position(const std::vector<std::uint64_t>& numbers) {
   if (numbers.size() < kPositionFields || numbers[0] >= kScrubStages.size())
     return fail(EINVAL, "the saved position is not valid; use --restart");
   return scrub::Position{.stage = static_cast<ScrubStage>(numbers[0]),
@@ -75,15 +65,15 @@ Result<scrub::Position> decode_position(const json& request) {
 }
 }  // namespace
 
-json summarize_damage(const ondisk::DamageList& list) {
-  json entries = json::array();
-  for (const auto& [key, damage] : list.entries()) {
-    entries.push_back(describe_object(damage.kind, damage.object, damage.path));
-    entries.back().update(
-        {{"block", block_or_null(damage.block)}, {"time", damage.seconds}, {"problem", damage.problem}});
-  }
+reports::Damage summarize_damage(const ondisk::DamageList& list) {
   const std::size_t leftovers = list.entries().count({ondisk::DamageKind::leftover, {}});
-  return {{"count", entries.size() - leftovers}, {"has_leftovers", leftovers != 0}, {"entries", entries}};
+  reports::Damage summary{.count = list.entries().size() - leftovers, .has_leftovers = leftovers != 0};
+  for (const auto& [key, damage] : list.entries())
+    summary.entries.push_back({.object = describe_object(damage.kind, damage.object, damage.path),
+                               .block = block_or_null(damage.block),
+                               .time = damage.seconds,
+                               .problem = damage.problem});
+  return summary;
 }
 
 MountScrub::MountScrub(Filesystem& filesystem, const TellEvent& tell, std::function<void(BlockNo)> changed)
@@ -102,41 +92,40 @@ MountScrub::MountScrub(Filesystem& filesystem, const TellEvent& tell, std::funct
                                 }}),
       gate_(filesystem.volume().executor) {}
 
-Task<Result<json>> MountScrub::step(const json& request) {
+Task<Result<json>> MountScrub::step(const json& sent) {
   const Volume& volume = fs_.volume();
-  CO_TRY(const auto path, numbers_in(request, "path"));
-  scrub::Options options{.path = {path.begin(), path.end()},
-                         .data = request.value("data", json()) == true,
-                         .repair = request.value("repair", json()) == true};
+  CO_TRY(const auto request, decode<reports::ScrubRequest>(sent));
+  scrub::Options options{
+      .path = {request.path.begin(), request.path.end()}, .data = request.data, .repair = request.repair};
   if (volume.withdrawn) co_return fail(EIO, "the filesystem has withdrawn: {}", volume.withdraw_reason);
   if (volume.options.spectator)
     co_return fail(EINVAL, "a spectator mount replays no journals, so it cannot check the volume");
   if (options.repair && !volume.writable()) co_return fail(EROFS, "the mount is read-only, so it cannot repair");
-  if (!request.contains("position")) {
+  if (!request.position) {
     const Result<SpaceFigures> figures = co_await fs_.allocator().totals().figures();
-    co_return json{{"volume", ondisk::describe_uuid(std::as_bytes(std::span(fs_.superblock().uuid)))},
-                   {"inodes", figures ? figures->dinodes : 0},
-                   {"position", encode_position({})}};
+    co_return json(reports::ScrubStart{.volume = ondisk::describe_uuid(std::as_bytes(std::span(fs_.superblock().uuid))),
+                                       .inodes = figures ? figures->dinodes : 0,
+                                       .position = encode_position({})});
   }
-  CO_TRY(scrub::Position position, decode_position(request));
+  CO_TRY(scrub::Position position, decode_position(*request.position));
   const std::string key =
-      fmt::format("{} {} {} {}", request.value("run", json()).dump(), options.data, options.repair, options.path);
+      fmt::format("{} {} {} {}", request.run.value_or(0), options.data, options.repair, options.path);
   auto kept = runs_.extract(key);
   auto run = kept ? std::move(kept.mapped()) : std::make_unique<scrub::Scrub>(fs_, monitor_, std::move(options));
   const std::uint64_t cost_before = run->cost_bytes();
   CO_TRY(const std::optional<scrub::Verdict> found, co_await run->step(position));
-  json reply{{"position", encode_position(position)},
-             {"stage", kScrubStages.at(std::to_underlying(position.stage))},
-             {"checked", position.inodes},
-             {"cost_bytes", run->cost_bytes() - cost_before},
-             {"finding", found ? describe_verdict(*found) : json()}};
+  reports::ScrubStep reply{.position = encode_position(position),
+                           .stage = kScrubStages.at(std::to_underlying(position.stage)),
+                           .checked = position.inodes,
+                           .cost_bytes = run->cost_bytes() - cost_before,
+                           .finding = found ? std::optional(describe_verdict(*found)) : std::nullopt};
   if (position.stage == ScrubStage::done) {
-    reply["damage"] = summarize_damage(damage());
+    reply.damage = summarize_damage(damage());
   } else {
     if (runs_.size() >= kMostScrubsKept) runs_.erase(runs_.begin());
     runs_[key] = std::move(run);
   }
-  co_return reply;
+  co_return json(reply);
 }
 
 Task<Result<json>> MountScrub::answer(json request, std::stop_token stop) {

@@ -1,20 +1,14 @@
 /// One incarnation's record of damage and its scrubs, as the control socket, the log and the events show them.
-///
-///     scrub   ->  "volume" (its UUID), "inodes" (on the volume), "position" (the start)
-///             "position", "run" (any number that the steps of one scrub share), "path" (bytes), "data", "repair"
-///             ->  "position", "stage", "checked", "cost_bytes", "finding" (or null); at the stage "done" also "damage"
 #pragma once
 
 #include <stop_token>
 
-#include <nlohmann/json_fwd.hpp>
-
+#include "fs/control/reports/scrub.h"
 #include "fs/scrub/scrub.h"
 
 namespace corral {
 
-/// The object "damage" of the status: "entries", and the "count" of those that fail calls.
-nlohmann::json summarize_damage(const ondisk::DamageList& list);
+reports::Damage summarize_damage(const ondisk::DamageList& list);
 
 class MountScrub {
  public:
@@ -28,7 +22,7 @@ class MountScrub {
   Task<void> end();
 
  private:
-  Task<Result<nlohmann::json>> step(const nlohmann::json& request);
+  Task<Result<nlohmann::json>> step(const nlohmann::json& sent);
 
   Filesystem& fs_;
   scrub::DamageMonitor monitor_;

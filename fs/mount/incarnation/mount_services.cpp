@@ -112,11 +112,11 @@ Task<void> MountServices::begin_unless_unmounted(std::uint64_t unmounting) {
   if (unmounting == unmountings_) begin();
 }
 
-void MountServices::add_to(nlohmann::json& status) const {
+void MountServices::add_to(reports::Status& status) const {
   if (!manager_) return;
   reports::ServiceList report = manager_->report();
-  status["services"] = std::move(report.services);
-  status["service_problems"] = std::move(report.problems);
+  status.services = std::move(report.services);
+  status.service_problems = std::move(report.problems);
 }
 
 }  // namespace corral

@@ -11,11 +11,10 @@
 #include <stop_token>
 #include <string>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/async/event_loop.h"
 #include "base/async/sync.h"
 #include "base/log.h"
+#include "fs/control/reports/status.h"
 #include "fs/mount/incarnation/mount_life.h"
 #include "fs/mount/options/mount_arguments.h"
 #include "fs/services/service_manager.h"
@@ -61,8 +60,7 @@ class MountServices {
   /// Other requests go to ServiceManager::answer(). Fails with EOPNOTSUPP for a change without -o services, and with
   /// EAGAIN while services are stopped.
   Task<Result<nlohmann::json>> answer(nlohmann::json sent, std::stop_token stop);
-  /// Adds "services" and "service_problems" to the mount's status.
-  void add_to(nlohmann::json& status) const;
+  void add_to(reports::Status& status) const;
 
  private:
   /// Why this mount runs no services, or nothing.

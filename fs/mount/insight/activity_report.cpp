@@ -11,6 +11,7 @@
 namespace corral {
 
 using nlohmann::json;
+using reports::Process;
 
 namespace {
 /// Each watcher adds to the cost of every request.
@@ -70,8 +71,8 @@ struct Latencies {
     }
     return sum;
   }
-  /// Null if no request has completed.
-  json mean_ms_since(const Latencies& before) const {
+  /// Empty if no request has completed.
+  std::optional<double> mean_ms_since(const Latencies& before) const {
     if (count == before.count) return {};
     return 1000 * in_seconds(total - before.total) / static_cast<double>(count - before.count);
   }
@@ -90,7 +91,7 @@ class SampleReport {
         scattered_(sample,
                    [](BlockNo, const Activity::Moves& moves) { return moves.hand_overs() >= kHandOversForCause; }) {}
 
-  Task<json> make() {
+  Task<peers::Activity> make() {
     const Time due = parts_.executor.now() + kSearchLimit;
     std::set<std::uint32_t> shown = threads_of_files();
     asked_ = shown;
@@ -99,7 +100,7 @@ class SampleReport {
     for (const auto& [thread, load] : sample_.threads.entries())
       if (load.facts && asked_.size() < 2 * kMostIdentified) asked_.insert(load.facts->parent);
     found_ = co_await parts_.processes.identify({.threads = asked_}, due);
-    const std::map<json, ProcessLoad> loads = join_threads();
+    const std::map<Process, ProcessLoad> loads = join_threads();
     const auto processes = first_in_each_order(loads);
     for (const auto* process : processes) {
       shown.insert(process->second.thread);
@@ -108,11 +109,28 @@ class SampleReport {
     if (std::set<BlockNo> unnamed = names_.unnamed(); !unnamed.empty())
       names_.learn(co_await parts_.processes.identify({.threads = std::move(shown), .files = std::move(unnamed)}, due));
 
-    json reply = {{"load", rates(sample_.total)}, {"processes", json::array()}, {"files", file_rows()}};
+    peers::Activity reply;
     for (const auto* process : processes)
-      reply["processes"].push_back(process_row(process->first, process->second));
+      reply.processes.push_back(process_row(process->first, process->second));
+    for (const auto* file : files_)
+      reply.files.push_back({.rates = rates(file->second),
+                             .inode = file->first.value,
+                             .path = names_.path_of(file->first),
+                             .process = identity_of(file->second.thread.leader)});
     add_moving_rows(reply);
     co_return reply;
+  }
+
+  reports::Rates rates(const RequestLoad& load) const {
+    const auto rate = [this](std::uint64_t count) { return static_cast<double>(count) / seconds_; };
+    return {.load = rate(load.load()),
+            .requests_per_s = rate(load.requests),
+            .read_bytes_per_s = rate(load.read_bytes),
+            .written_bytes_per_s = rate(load.written_bytes),
+            .wait_percent = percent(load.waits.total()),
+            .disk_percent = percent(load.waits.disk),
+            .locks_percent = percent(load.waits.locks),
+            .journal_percent = percent(load.waits.journal)};
   }
 
  private:
@@ -157,10 +175,10 @@ class SampleReport {
     return load != sample_.threads.entries().end() && load->second.facts ? &*load->second.facts : nullptr;
   }
 
-  /// Null if nothing is known. The processes of a script may each be gone within milliseconds. So one that has exited
+  /// Empty if nothing is known. The processes of a script may each be gone within milliseconds. So one that has exited
   /// is described by its parent, with its own name in "child".
-  json identity_of(std::uint32_t thread) const {
-    if (thread == 0) return {{"pid", 0}, {"command", "[kernel]"}};
+  std::optional<Process> identity_of(std::uint32_t thread) const {
+    if (thread == 0) return Process{.command = "[kernel]"};
     if (const ProcessFacts* facts = living(thread)) return describe_process(*facts);
     const ThreadFacts* seen = first_seen(thread);
     if (seen == nullptr) return {};
@@ -168,20 +186,19 @@ class SampleReport {
     const bool has_exited = found_ && (asked_.contains(thread) || kill(static_cast<pid_t>(seen->process), 0) != 0);
     if (!has_exited) return describe_process({*seen, {}, {}, {}});
     const ProcessFacts* parent = living(seen->parent);
-    json identity = parent != nullptr ? describe_process(*parent) : json{{"pid", 0}, {"command", "[exited]"}};
-    identity.update({{"child", escaped(seen->name)}, {"uid", seen->uid}});
+    Process identity = parent != nullptr ? describe_process(*parent) : Process{.command = "[exited]"};
+    identity.child = escaped(seen->name);
+    identity.uid = seen->uid;
     return identity;
   }
 
   /// The key is the identity without the UID, which the threads of a file server do not share.
-  std::map<json, ProcessLoad> join_threads() const {
-    std::map<json, ProcessLoad> processes;
-    std::map<json, std::uint64_t> heaviest_thread;
+  std::map<Process, ProcessLoad> join_threads() const {
+    std::map<Process, ProcessLoad> processes;
+    std::map<Process, std::uint64_t> heaviest_thread;
     for (const auto& [thread, load] : sample_.threads.entries()) {
-      json identity = identity_of(thread);
-      if (identity.is_null()) identity = {{"pid", 0}, {"command", "[others]"}};
-      const std::uint32_t uid = identity.value("uid", 0u);
-      identity.erase("uid");
+      Process identity = identity_of(thread).value_or(Process{.command = "[others]"});
+      const std::uint32_t uid = std::exchange(identity.uid, std::nullopt).value_or(0);
       ProcessLoad& process = processes[identity];
       process += load;
       process.file.add(load.file.leader, load.weight());
@@ -195,71 +212,43 @@ class SampleReport {
     return processes;
   }
 
-  json rates(const RequestLoad& load) const {
-    const auto rate = [this](std::uint64_t count) { return static_cast<double>(count) / seconds_; };
-    return {{"load", rate(load.load())},
-            {"requests_per_s", rate(load.requests)},
-            {"read_bytes_per_s", rate(load.read_bytes)},
-            {"written_bytes_per_s", rate(load.written_bytes)},
-            {"wait_percent", percent(load.waits.total())},
-            {"disk_percent", percent(load.waits.disk)},
-            {"locks_percent", percent(load.waits.locks)},
-            {"journal_percent", percent(load.waits.journal)}};
-  }
-
   double percent(Duration time) const { return 100 * in_seconds(time) / seconds_; }
 
-  json process_row(const json& identity, const ProcessLoad& load) const {
-    json row = rates(load);
-    row.update(identity);
-    if (identity.contains("child")) row["children"] = load.members.size();
-    if (identity.value("pid", 0u) != 0 || identity.contains("child")) row["uid"] = load.uid;
-    row.update({{"inode", load.file.leader.value}, {"path", names_.path_of(load.file.leader)}});
+  reports::ProcessLoad process_row(const Process& identity, const ProcessLoad& load) const {
+    reports::ProcessLoad row{.rates = rates(load),
+                             .process = identity,
+                             .inode = load.file.leader.value,
+                             .path = names_.path_of(load.file.leader)};
+    if (identity.child) row.children = load.members.size();
+    if (identity.pid != 0 || identity.child) row.process.uid = load.uid;
     return row;
   }
 
-  json file_rows() const {
-    json rows = json::array();
-    for (const auto* file : files_) {
-      json row = rates(file->second);
-      row.update({{"inode", file->first.value},
-                  {"path", names_.path_of(file->first)},
-                  {"process", identity_of(file->second.thread.leader)}});
-      rows.push_back(std::move(row));
-    }
-    return rows;
+  peers::Moves moving_row(const char* type, std::uint64_t number, const std::string& path,
+                          const Activity::Moves& moves) const {
+    return {.moving = reports::Moving{type, number, path, static_cast<double>(moves.hand_overs()) / seconds_},
+            .lost_percent = percent(moves.lost),
+            .hand_overs = moves.hand_overs(),
+            .exclusive_data = moves.of_exclusive_data,
+            .changes = moves.changes,
+            .access_times = moves.access_times,
+            .process = moves.thread.leader != 0 ? identity_of(moves.thread.leader) : std::nullopt};
   }
 
-  json moving_row(const char* type, std::uint64_t number, const std::string& path, const Activity::Moves& moves) const {
-    return {{"type", type},
-            {"number", number},
-            {"path", path},
-            {"hand_overs", moves.hand_overs()},
-            {"hand_overs_per_s", static_cast<double>(moves.hand_overs()) / seconds_},
-            {"lost_percent", percent(moves.lost)},
-            {"exclusive_data", moves.of_exclusive_data},
-            {"changes", moves.changes},
-            {"access_times", moves.access_times},
-            {"process", moves.thread.leader != 0 ? identity_of(moves.thread.leader) : json()}};
-  }
-
-  void add_moving_rows(json& reply) const {
-    json rows = json::array();
-    json changed = json::array();
+  void add_moving_rows(peers::Activity& reply) const {
     for (const auto* entry : moving_) {
       const auto& [number, moves] = *entry;
       const bool is_directory = moves.name.is_directory || number == parts_.filesystem.root();
-      rows.push_back(moves.is_resource_group ? moving_row("resource group", number.value, "", moves)
-                                             : moving_row(is_directory ? "directory" : "file", number.value,
-                                                          names_.path_of(number), moves));
+      reply.moving.push_back(moves.is_resource_group ? moving_row("resource group", number.value, "", moves)
+                                                     : moving_row(is_directory ? "directory" : "file", number.value,
+                                                                  names_.path_of(number), moves));
     }
     if (has_scattered_row()) {
-      rows.push_back(moving_row("files", kScatteredMoves, scattered_.path(names_), scattered_.sum));
-      if (scattered_.sum.changes != 0) changed.push_back(kScatteredMoves);
+      reply.moving.push_back(moving_row("files", kScatteredMoves, scattered_.path(names_), scattered_.sum));
+      if (scattered_.sum.changes != 0) reply.changed.push_back(kScatteredMoves);
     }
     for (const auto& [number, moves] : sample_.moving.entries())
-      if (moves.changes != 0) changed.push_back(number.value);
-    reply.update({{"moving", std::move(rows)}, {"changed", std::move(changed)}});
+      if (moves.changes != 0) reply.changed.push_back(number.value);
   }
 
   const InsightParts& parts_;
@@ -277,19 +266,20 @@ class SampleReport {
 Task<json> sample_activity(const InsightParts& parts, Duration interval, std::stop_token stop) {
   Activity& activity = parts.front.activity();
   if (activity.full_samples() >= kMostWatchers)
-    co_return json{{"error", fmt::format("{} others are watching it already", kMostWatchers)}};
+    co_return PeerRefusal{fmt::format("{} others are watching it already", kMostWatchers)};
   const Latencies all_before = Latencies::of(parts.front, false);
   const Latencies syncs_before = Latencies::of(parts.front, true);
   const DiskJobs::Mark jobs_before = parts.jobs.mark();
   Activity::Sample sample(activity, Activity::Sample::Scope::everything);
   if (!co_await sleep_unless_stopped(parts.executor, interval, std::move(stop))) co_return json::object();
   sample.stop();
-  const json of_node = {{"latency_ms", Latencies::of(parts.front, false).mean_ms_since(all_before)},
-                        {"fsync_latency_ms", Latencies::of(parts.front, true).mean_ms_since(syncs_before)},
-                        {"jobs", parts.jobs.since(jobs_before)}};
+  reports::NodeLoad load{.latency_ms = Latencies::of(parts.front, false).mean_ms_since(all_before),
+                         .fsync_latency_ms = Latencies::of(parts.front, true).mean_ms_since(syncs_before),
+                         .jobs = parts.jobs.since(jobs_before)};
   SampleReport report(parts, sample);
-  json reply = co_await report.make();
-  reply["load"].update(of_node);
+  load.rates = report.rates(sample.total);
+  peers::Activity reply = co_await report.make();
+  reply.load = std::move(load);
   co_return reply;
 }
 

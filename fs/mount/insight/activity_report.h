@@ -8,6 +8,7 @@
 
 namespace corral {
 
+/// Returns a peers::Activity or a PeerRefusal.
 Task<nlohmann::json> sample_activity(const InsightParts& parts, Duration interval, std::stop_token stop);
 
 }  // namespace corral

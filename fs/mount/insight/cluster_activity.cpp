@@ -4,73 +4,59 @@
 
 #include <fmt/ranges.h>
 
-#include "base/json_fields.h"
 #include "fs/mount/insight/file_names.h"
 
 namespace corral {
 
-using nlohmann::json;
-
 namespace {
-constexpr std::array kRateFields{"load",         "requests_per_s", "read_bytes_per_s", "written_bytes_per_s",
-                                 "wait_percent", "disk_percent",   "locks_percent",    "journal_percent"};
+using NodeActivities = std::vector<std::pair<const PeerReply&, peers::Activity>>;
 
-void add_field(json& sum, const json& row, const char* name) {
-  sum[name] = json_fields::real(sum, name) + json_fields::real(row, name);
+void add_rates(reports::Rates& sum, const reports::Rates& one) {
+  using R = reports::Rates;
+  for (const auto rate : {&R::load, &R::requests_per_s, &R::read_bytes_per_s, &R::written_bytes_per_s, &R::wait_percent,
+                          &R::disk_percent, &R::locks_percent, &R::journal_percent})
+    sum.*rate += one.*rate;
 }
 
-void keep_better_path(json& sum, const json& row) {
-  sum["path"] = better_path(json_fields::text(sum, "path"), json_fields::text(row, "path"));
+void sort_by_load(auto& rows) {
+  std::ranges::sort(rows, std::greater(),
+                    [](const auto& row) { return std::pair(row.rates.load, row.rates.wait_percent); });
 }
 
-json sorted_by(json rows, const char* name, const char* then = "") {
-  std::ranges::sort(rows.get_ref<json::array_t&>(), std::greater(), [name, then](const json& row) {
-    return std::pair(json_fields::real(row, name), json_fields::real(row, then));
-  });
-  return rows;
-}
-
-json join_files(const PeerReplies& replies) {
-  std::map<std::uint64_t, json> files;
-  for (const PeerReply& peer : replies) {
-    for (const json& row : json_fields::list(peer.reply, "files")) {
-      json& sum = files[json_fields::number(row, "inode")];
-      sum["inode"] = json_fields::number(row, "inode");
-      keep_better_path(sum, row);
-      for (const char* name : kRateFields)
-        add_field(sum, row, name);
-      sum["nodes"].push_back({{"node", peer.node},
-                              {"load", json_fields::real(row, "load")},
-                              {"process", json_fields::field(row, "process")}});
+std::vector<reports::FileLoad> join_files(const NodeActivities& replies) {
+  std::map<std::uint64_t, reports::FileLoad> files;
+  for (const auto& [peer, reply] : replies) {
+    for (const peers::FileLoad& row : reply.files) {
+      reports::FileLoad& sum = files[row.inode];
+      sum.inode = row.inode;
+      sum.path = better_path(sum.path, row.path);
+      add_rates(sum.rates, row.rates);
+      sum.nodes.push_back({.node = peer.node, .process = row.process, .load = row.rates.load});
     }
   }
-  json rows = json::array();
+  std::vector<reports::FileLoad> rows;
   for (auto& [inode, sum] : files) {
-    sum["nodes"] = sorted_by(std::move(sum["nodes"]), "load");
+    std::ranges::sort(sum.nodes, std::greater(), &reports::Side::load);
     rows.push_back(std::move(sum));
   }
-  return sorted_by(std::move(rows), "load", "wait_percent");
+  sort_by_load(rows);
+  return rows;
 }
 
 /// What all nodes say about one inode or resource group.
 struct MoveEvidence {
-  json row;
+  reports::Contention row;
   std::uint64_t hand_overs = 0;
   std::uint64_t access_times = 0;
   std::vector<std::string> writers;
   std::vector<std::string> exclusive_readers;
 };
 
-struct Cause {
-  const char* name = "";
-  std::string advice;
-};
-
-/// `knows_all` is false if a node that has not replied may be the writer.
-Cause cause_of(const MoveEvidence& evidence, bool knows_all) {
-  const std::string type = json_fields::text(evidence.row, "type");
+/// The cause and the advice. `knows_all` is false if a node that has not replied may be the writer.
+std::pair<std::string, std::string> cause_of(const MoveEvidence& evidence, bool knows_all) {
+  const std::string& type = evidence.row.moving.type;
   if (type == "resource group" || evidence.hand_overs < kHandOversForCause) return {};
-  if (json_fields::text(evidence.row, "path").starts_with("(system file")) return {};
+  if (evidence.row.moving.path.starts_with("(system file")) return {};
   if (type == "files") {
     // One node's backup moves many files too, but each only once.
     if (evidence.writers.size() < 2) return {};
@@ -97,52 +83,50 @@ Cause cause_of(const MoveEvidence& evidence, bool knows_all) {
   return {};
 }
 
-json join_moving(const PeerReplies& replies) {
+std::vector<reports::Contention> join_moving(const NodeActivities& replies, bool knows_all) {
   std::map<std::uint64_t, MoveEvidence> all;
-  for (const PeerReply& peer : replies) {
-    for (const json& row : json_fields::list(peer.reply, "moving")) {
-      MoveEvidence& evidence = all[json_fields::number(row, "number")];
-      json& sum = evidence.row;
-      sum["number"] = json_fields::number(row, "number");
+  for (const auto& [peer, reply] : replies) {
+    for (const peers::Moves& row : reply.moving) {
+      MoveEvidence& evidence = all[row.moving.number];
+      reports::Moving& sum = evidence.row.moving;
+      sum.number = row.moving.number;
       // A node knows that an inode is a directory only once it has read it.
-      if (json_fields::text(sum, "type") != "directory") sum["type"] = json_fields::text(row, "type");
-      keep_better_path(sum, row);
-      json side = {{"node", peer.node}, {"process", json_fields::field(row, "process")}};
-      for (const char* name : {"hand_overs_per_s", "lost_percent"}) {
-        add_field(sum, row, name);
-        add_field(side, row, name);
-      }
-      sum["nodes"].push_back(std::move(side));
-      evidence.hand_overs += json_fields::number(row, "hand_overs");
-      evidence.access_times += json_fields::number(row, "access_times");
-      if (json_fields::number(row, "exclusive_data") > 1) evidence.exclusive_readers.push_back(peer.node);
+      if (sum.type != "directory") sum.type = row.moving.type;
+      sum.path = better_path(sum.path, row.moving.path);
+      sum.hand_overs_per_s += row.moving.hand_overs_per_s;
+      evidence.row.lost_percent += row.lost_percent;
+      evidence.row.nodes.push_back({.node = peer.node,
+                                    .process = row.process,
+                                    .hand_overs_per_s = row.moving.hand_overs_per_s,
+                                    .lost_percent = row.lost_percent});
+      evidence.hand_overs += row.hand_overs;
+      evidence.access_times += row.access_times;
+      if (row.exclusive_data > 1) evidence.exclusive_readers.push_back(peer.node);
     }
   }
-  for (const PeerReply& peer : replies)
-    for (const json& number : json_fields::list(peer.reply, "changed"))
-      if (const auto found = number.is_number_unsigned() ? all.find(number) : all.end(); found != all.end())
-        found->second.writers.push_back(peer.node);
-  const bool knows_all = std::ranges::all_of(replies, &std::string::empty, &PeerReply::missing);
-  json rows = json::array();
+  for (const auto& [peer, reply] : replies)
+    for (const std::uint64_t number : reply.changed)
+      if (const auto found = all.find(number); found != all.end()) found->second.writers.push_back(peer.node);
+  std::vector<reports::Contention> rows;
   for (auto& [number, evidence] : all) {
     // A file that has only moved once, as for a backup, is not fought over. A missing node may have the other half.
     if (evidence.hand_overs < (knows_all ? 2 : 1)) continue;
-    if (evidence.hand_overs < kHandOversForCause && json_fields::real(evidence.row, "lost_percent") < 1) continue;
-    const Cause cause = cause_of(evidence, knows_all);
-    evidence.row.update({{"cause", cause.name}, {"advice", cause.advice}});
-    evidence.row["nodes"] = sorted_by(std::move(evidence.row["nodes"]), "lost_percent");
+    if (evidence.hand_overs < kHandOversForCause && evidence.row.lost_percent < 1) continue;
+    std::tie(evidence.row.cause, evidence.row.advice) = cause_of(evidence, knows_all);
+    std::ranges::sort(evidence.row.nodes, std::greater(), &reports::Side::lost_percent);
     rows.push_back(std::move(evidence.row));
   }
-  return sorted_by(std::move(rows), "lost_percent", "hand_overs_per_s");
+  std::ranges::sort(rows, std::greater(),
+                    [](const auto& row) { return std::pair(row.lost_percent, row.moving.hand_overs_per_s); });
+  return rows;
 }
 }  // namespace
 
-json list_missing(const PeerReplies& replies) {
+std::vector<reports::MissingNode> list_missing(PeerReplies replies) {
   std::map<std::string, std::string> reasons;
-  for (const PeerReply& peer : replies)
-    for (const json& absent : json_fields::list(peer.reply, "absent"))
-      if (std::string& reason = reasons[json_fields::text(absent, "node")]; reason.empty())
-        reason = json_fields::text(absent, "reason");
+  for (const auto& [peer, reply] : decode_replies<peers::Absent>(replies))
+    for (const reports::MissingNode& absent : reply.absent)
+      if (std::string& reason = reasons[absent.node]; reason.empty()) reason = absent.reason;
   for (auto& [node, reason] : reasons)
     reason.insert(0, reason.empty() ? "it has failed, and has not rejoined" : "it has not rejoined: ");
   for (const PeerReply& peer : replies) {
@@ -151,61 +135,56 @@ json list_missing(const PeerReplies& replies) {
     else
       reasons[peer.node] = peer.missing;
   }
-  json missing = json::array();
+  std::vector<reports::MissingNode> missing;
+  missing.reserve(reasons.size());
   for (const auto& [node, reason] : reasons)
-    missing.push_back({{"node", node}, {"reason", reason}});
+    missing.push_back({node, reason});
   return missing;
 }
 
-json join_activity(const PeerReplies& replies) {
-  json nodes = json::array();
-  json processes = json::array();
-  for (const PeerReply& peer : replies) {
-    if (const json& load = json_fields::field(peer.reply, "load"); load.is_object()) {
-      nodes.push_back(load);
-      nodes.back().update({{"node", peer.node}, {"slot", peer.slot}});
+reports::ClusterActivity join_activity(PeerReplies replies) {
+  const NodeActivities activities = decode_replies<peers::Activity>(replies);
+  const bool knows_all = std::ranges::all_of(replies, &std::string::empty, &PeerReply::missing);
+  reports::ClusterActivity report{.files = join_files(activities), .contended = join_moving(activities, knows_all)};
+  for (const auto& [peer, reply] : activities) {
+    if (reply.load) {
+      report.nodes.emplace_back(*reply.load).node = peer.node;
+      report.nodes.back().slot = peer.slot;
     }
-    for (const json& row : json_fields::list(peer.reply, "processes")) {
-      if (!row.is_object()) continue;
-      processes.push_back(row);
-      processes.back()["node"] = peer.node;
-    }
+    for (const reports::ProcessLoad& row : reply.processes)
+      report.processes.emplace_back(row).node = peer.node;
   }
-  return {{"nodes", sorted_by(std::move(nodes), "load", "wait_percent")},
-          {"missing", list_missing(replies)},
-          {"processes", sorted_by(std::move(processes), "load", "wait_percent")},
-          {"files", join_files(replies)},
-          {"contended", join_moving(replies)}};
+  sort_by_load(report.nodes);
+  sort_by_load(report.processes);
+  report.survey.missing = list_missing(std::move(replies));
+  return report;
 }
 
-Task<json> survey_activity(const InsightParts& parts, Duration interval, std::stop_token stop) {
-  const json question = {{"ask", "activity"}, {"interval_ms", interval / std::chrono::milliseconds(1)}};
-  json report = join_activity(co_await parts.queries.ask_all(question, interval + kSearchReplyLimit, std::move(stop)));
-  report["interval_ms"] = question["interval_ms"];
+Task<reports::ClusterActivity> survey_activity(const InsightParts& parts, Duration interval, std::stop_token stop) {
+  const peers::Question question{.ask = "activity", .interval_ms = interval / std::chrono::milliseconds(1)};
+  auto report = join_activity(co_await parts.queries.ask_all(question, interval + kSearchReplyLimit, std::move(stop)));
+  report.interval_ms = *question.interval_ms;
   co_return report;
 }
 
-std::string process_in_words(const json& process) {
-  if (!process.is_object()) return "an unknown process";
+std::string process_in_words(const std::optional<reports::Process>& process) {
+  if (!process) return "an unknown process";
   std::vector<std::string> facts;
-  if (const std::uint64_t pid = json_fields::number(process, "pid"); pid != 0)
-    facts.push_back(fmt::format("PID {}", pid));
-  if (const std::string user = json_fields::text(process, "user"); !user.empty())
-    facts.push_back("user " + user);
-  else if (process.contains("uid"))
-    facts.push_back(fmt::format("UID {}", json_fields::number(process, "uid")));
-  for (const char* name : {"container", "unit"})
-    if (std::string owner = json_fields::text(process, name); !owner.empty()) facts.push_back(std::move(owner));
-  std::string words = json_fields::text(process, "command");
+  if (process->pid != 0) facts.push_back(fmt::format("PID {}", process->pid));
+  if (process->user && !process->user->empty())
+    facts.push_back("user " + *process->user);
+  else if (process->uid)
+    facts.push_back(fmt::format("UID {}", *process->uid));
+  for (const auto& owner : {process->container, process->unit})
+    if (owner && !owner->empty()) facts.push_back(*owner);
+  std::string words = process->command.value_or("");
   if (words.empty()) words = "a process";
-  if (process.contains("child")) words = fmt::format("{}, a child of {}", json_fields::text(process, "child"), words);
+  if (process->child) words = fmt::format("{}, a child of {}", *process->child, words);
   return facts.empty() ? words : fmt::format("{} ({})", words, fmt::join(facts, ", "));
 }
 
-std::string contended_in_words(const json& entry) {
-  const std::string path = json_fields::text(entry, "path");
-  return !path.empty() ? path
-                       : fmt::format("{} {}", json_fields::text(entry, "type"), json_fields::number(entry, "number"));
+std::string contended_in_words(const reports::Moving& entry) {
+  return !entry.path.empty() ? entry.path : fmt::format("{} {}", entry.type, entry.number);
 }
 
 }  // namespace corral

@@ -1,5 +1,5 @@
 /// Joins the nodes' replies (activity_report.h) into the report of corral top --cluster, and explains why a file moves
-/// between nodes. corral-top(8) describes the fields.
+/// between nodes.
 #pragma once
 
 #include <stop_token>
@@ -13,14 +13,14 @@ namespace corral {
 inline constexpr std::uint64_t kHandOversForCause = 4;
 
 /// Samples all nodes at once.
-Task<nlohmann::json> survey_activity(const InsightParts& parts, Duration interval, std::stop_token stop);
+Task<reports::ClusterActivity> survey_activity(const InsightParts& parts, Duration interval, std::stop_token stop);
 
 /// Pure.
-nlohmann::json join_activity(const PeerReplies& replies);
+reports::ClusterActivity join_activity(PeerReplies replies);
 
 /// "cp, a child of backup.sh (PID 812, user root, backup.service)". Without the name of the user it gives the UID.
-std::string process_in_words(const nlohmann::json& process);
-/// The path of an entry of "contended", or "resource group N".
-std::string contended_in_words(const nlohmann::json& entry);
+std::string process_in_words(const std::optional<reports::Process>& process);
+/// The path, or "resource group N".
+std::string contended_in_words(const reports::Moving& entry);
 
 }  // namespace corral

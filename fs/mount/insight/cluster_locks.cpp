@@ -5,98 +5,85 @@
 
 #include <fmt/ranges.h>
 
-#include "base/json_fields.h"
 #include "fs/mount/insight/cluster_activity.h"
 #include "fs/mount/insight/file_names.h"
 #include "fs/mount/insight/lock_report.h"
 
 namespace corral {
 
-using nlohmann::json;
-
 namespace {
 /// The nodes reply at different moments. A wait that is older than a whole round was in progress at all of them.
 constexpr std::uint64_t kDeadlockMs = kSearchReplyLimit / std::chrono::milliseconds(1);
 
-std::uint64_t age_of(const json& wait) {
-  return json_fields::number(wait, "for_ms");
-}
+using NodeHolders = std::vector<std::pair<const PeerReply&, peers::Holders>>;
 
-std::string lock_in_words(const json& key) {
-  using json_fields::number;
-  if (!key.contains("inode")) {
-    std::string glock = json_fields::text(key, "glock");
+struct JoinedWait : reports::LockWait {
+  std::size_t index;  ///< among the wanted locks
+  std::vector<std::uint32_t> ancestors;
+};
+
+std::string lock_in_words(const peers::LockKey& key) {
+  if (!key.file) {
+    std::string glock = key.glock.value_or("");
     if (glock == "the end of a freeze") return glock;
     return glock.empty() ? "other nodes" : glock.starts_with("glock") ? glock : "the glock of " + glock;
   }
-  const bool writes = json_fields::flag(key, "write");
-  if (json_fields::flag(key, "flock")) return writes ? "an exclusive flock" : "a shared flock";
-  const std::string lock = writes ? "a write lock" : "a read lock";
-  if (number(key, "last") < kLastByte)
-    return fmt::format("{} on bytes {} to {}", lock, number(key, "first"), number(key, "last"));
-  return number(key, "first") == 0 ? lock : fmt::format("{} from byte {} on", lock, number(key, "first"));
+  const peers::FileLockKey& file = *key.file;
+  if (file.flock) return file.write ? "an exclusive flock" : "a shared flock";
+  const std::string lock = file.write ? "a write lock" : "a read lock";
+  if (file.last < kLastByte) return fmt::format("{} on bytes {} to {}", lock, file.first, file.last);
+  return file.first == 0 ? lock : fmt::format("{} from byte {} on", lock, file.first);
 }
 
-const PeerReply* node_in_slot(const PeerReplies& replies, const json& slot) {
-  const auto found = std::ranges::find_if(replies, [&](const PeerReply& peer) { return slot == peer.slot; });
-  return found != replies.end() ? &*found : nullptr;
+const PeerReply* node_in_slot(const NodeHolders& replies, std::optional<std::uint32_t> slot) {
+  const auto found = std::ranges::find_if(replies, [&](const auto& one) { return slot == one.first.slot; });
+  return found != replies.end() ? &found->first : nullptr;
 }
 
-/// Adds what all nodes say about the wanted lock with this index.
-void add_holders(json& wait, std::size_t index, const PeerReplies& replies) {
-  json& holders = wait["holders"] = json::array();
-  const auto add = [&](json holder) {
-    const PeerReply* peer = node_in_slot(replies, json_fields::field(holder, "slot"));
-    if (peer == nullptr) return;
-    holder.erase("slot");
-    holder.update({{"node", peer->node}, {"missing", peer->missing}});
-    holders.push_back(std::move(holder));
-  };
-  std::vector<const json*> told_by_masters;
+/// Adds what all nodes say about the awaited lock.
+void add_holders(JoinedWait& wait, const NodeHolders& replies) {
+  std::vector<reports::Holder>& holders = wait.awaited.holders;
+  std::vector<peers::Holder> told_by_masters;
   const PeerReply* master = nullptr;
-  std::uint64_t more = 0;
   std::vector<std::string> silent;
-  for (const PeerReply& peer : replies) {
-    const json& locks = json_fields::list(peer.reply, "locks");
+  for (const auto& [peer, reply] : replies) {
     if (!peer.missing.empty()) silent.push_back(peer.node);
-    if (index >= locks.size()) continue;
-    more += json_fields::number(locks[index], "more_holders");
-    wait["path"] = better_path(json_fields::text(wait, "path"), json_fields::text(locks[index], "path"));
-    for (const json& holder : json_fields::list(locks[index], "holders"))
-      add(holder);
-    for (const json& holder : json_fields::list(locks[index], "elsewhere"))
-      told_by_masters.push_back(&holder);
-    if (const PeerReply* named = node_in_slot(replies, json_fields::field(locks[index], "master"))) master = named;
+    if (wait.index >= reply.locks.size()) continue;
+    const peers::Lock& lock = reply.locks[wait.index];
+    wait.awaited.more_holders += lock.more_holders;
+    wait.awaited.path = better_path(wait.awaited.path, lock.path);
+    for (const peers::Holder& holder : lock.holders)
+      holders.push_back({.hold = holder.hold, .node = peer.node});
+    told_by_masters.insert(told_by_masters.end(), lock.elsewhere.begin(), lock.elsewhere.end());
+    if (const PeerReply* named = node_in_slot(replies, lock.master)) master = named;
   }
   // A node that has replied knows its own locks best. A master also counts those that only wait ahead.
   const bool is_explained = !holders.empty();
-  for (const json* holder : told_by_masters)
-    if (const PeerReply* peer = node_in_slot(replies, json_fields::field(*holder, "slot"));
-        peer != nullptr && (!peer->missing.empty() || (!is_explained && !holder->contains("mode"))))
-      add(*holder);
+  for (const peers::Holder& holder : told_by_masters)
+    if (const PeerReply* peer = node_in_slot(replies, holder.slot);
+        peer != nullptr && (!peer->missing.empty() || (!is_explained && !holder.hold.mode)))
+      holders.push_back({.hold = holder.hold, .node = peer->node, .missing = peer->missing});
   if (holders.empty() && master != nullptr && !master->missing.empty())
-    wait["reason"] = fmt::format("node {} masters the lock, but {}", master->node, master->missing);
-  else if (holders.empty() && !silent.empty() && json_fields::text(wait, "reason").empty())
-    wait["reason"] =
-        fmt::format("the nodes that have replied do not hold it, which leaves {}", fmt::join(silent, ", "));
-  wait["more_holders"] = more;
+    wait.reason = fmt::format("node {} masters the lock, but {}", master->node, master->missing);
+  else if (holders.empty() && !silent.empty() && wait.reason.empty())
+    wait.reason = fmt::format("the nodes that have replied do not hold it, which leaves {}", fmt::join(silent, ", "));
 }
 
 /// True if `other` is a wait of a process that holds the lock of `wait`, or of one of its descendants.
-bool is_stuck_behind(const json& wait, const json& other) {
-  return std::ranges::any_of(wait.at("holders"), [&](const json& holder) {
-    const std::uint64_t process = json_fields::number(json_fields::field(holder, "process"), "pid");
-    return process != 0 && holder.at("node") == other.at("node") &&
-           (json_fields::number(other.at("process"), "pid") == process ||
-            std::ranges::count(other.at("ancestors"), json(process)) != 0);
+bool is_stuck_behind(const JoinedWait& wait, const JoinedWait& other) {
+  const auto pid_of = [](const std::optional<reports::Process>& process) { return process ? process->pid : 0; };
+  return std::ranges::any_of(wait.awaited.holders, [&](const reports::Holder& holder) {
+    const std::uint32_t process = holder.hold.process ? pid_of(*holder.hold.process) : 0;
+    return process != 0 && holder.node == other.node &&
+           (pid_of(other.waiter.process) == process || std::ranges::count(other.ancestors, process) != 0);
   });
 }
 
 /// Glocks are ordered, and cannot form a cycle. A process that retries can give up.
-void mark_deadlocks(std::vector<json>& waits) {
+void mark_deadlocks(std::vector<JoinedWait>& waits) {
   CHECK_INVARIANT(waits.size() <= kMostLockWaits);
-  const auto counts = [](const json& wait) {
-    return wait.at("kind") != "glock" && wait.at("retries") == false && age_of(wait) >= kDeadlockMs;
+  const auto counts = [](const JoinedWait& wait) {
+    return wait.kind != "glock" && !wait.waiter.retries && wait.waiter.for_ms >= kDeadlockMs;
   };
   std::vector<std::bitset<kMostLockWaits>> reaches(waits.size());
   for (std::size_t from = 0; from < waits.size(); ++from)
@@ -105,82 +92,72 @@ void mark_deadlocks(std::vector<json>& waits) {
   for (std::size_t via = 0; via < waits.size(); ++via)
     for (std::bitset<kMostLockWaits>& from : reaches)
       if (from[via]) from |= reaches[via];
-  for (std::size_t one = 0; one < waits.size(); ++one) {
-    bool is_in_cycle = false;
+  for (std::size_t one = 0; one < waits.size(); ++one)
     for (std::size_t other = 0; other < waits.size(); ++other)
-      is_in_cycle |= reaches[one][other] && reaches[other][one] && waits[one]["node"] != waits[other]["node"];
-    waits[one]["deadlock"] = is_in_cycle;
-    waits[one].erase("ancestors");
-  }
+      waits[one].awaited.deadlock |= reaches[one][other] && reaches[other][one] && waits[one].node != waits[other].node;
 }
 }  // namespace
 
-json join_locks(const json& wanted, const PeerReplies& replies) {
-  std::vector<json> waits;
-  for (const PeerReply& peer : replies) {
-    for (const json& waiter : json_fields::list(peer.reply, "waiters")) {
-      const json& key = json_fields::field(waiter, "lock");
-      const auto asked = std::ranges::find(wanted, key);
+reports::ClusterLocks join_locks(const std::vector<peers::LockKey>& wanted, PeerReplies replies) {
+  const NodeHolders holders = decode_replies<peers::Holders>(replies);
+  std::vector<JoinedWait> waits;
+  for (const auto& [peer, reply] : holders) {
+    for (const peers::Waiter& one : reply.waiters) {
+      const auto asked = std::ranges::find(wanted, one.lock);
       if (asked == wanted.end()) continue;
-      const char* kind = !key.contains("inode") ? "glock" : json_fields::flag(key, "flock") ? "flock" : "fcntl";
-      json& wait = waits.emplace_back(json{{"node", peer.node},
-                                           {"kind", kind},
-                                           {"lock", lock_in_words(key)},
-                                           {"retries", json_fields::flag(waiter, "retries")},
-                                           {"index", asked - wanted.begin()},
-                                           {"reason", json_fields::text(peer.reply, "trouble")},
-                                           {"ancestors", json_fields::list(waiter, "ancestors")}});
-      for (const char* name : {"thread", "process", "operation", "for_ms", "inode", "path"})
-        wait[name] = json_fields::field(waiter, name);
+      const char* kind = !one.lock.file ? "glock" : one.lock.file->flock ? "flock" : "fcntl";
+      const reports::LockWait wait{.waiter = one.waiter,
+                                   .awaited = reports::AwaitedLock{.path = one.path},
+                                   .node = peer.node,
+                                   .kind = kind,
+                                   .lock = lock_in_words(one.lock),
+                                   .reason = reply.trouble};
+      waits.push_back({wait, static_cast<std::size_t>(asked - wanted.begin()), one.ancestors});
     }
   }
-  std::ranges::sort(waits, std::greater(), age_of);
+  std::ranges::sort(waits, std::greater(), [](const JoinedWait& wait) { return wait.waiter.for_ms; });
   const std::size_t left_out = waits.size() - std::min(waits.size(), kMostLockWaits);
   waits.resize(waits.size() - left_out);
-  for (json& wait : waits) {
-    add_holders(wait, wait["index"], replies);
-    wait.erase("index");
-  }
+  for (JoinedWait& wait : waits)
+    add_holders(wait, holders);
   mark_deadlocks(waits);
-  return {{"waits", std::move(waits)}, {"left_out", left_out}, {"missing", list_missing(replies)}};
+  return {.survey = reports::Survey{.missing = list_missing(replies)},
+          .waits = {waits.begin(), waits.end()},
+          .left_out = left_out};
 }
 
-Task<json> survey_locks(const InsightParts& parts, std::stop_token stop) {
-  const json first_question = {{"ask", "waits"}};
-  const PeerReplies first = co_await parts.queries.ask_all(first_question, kQuickReplyLimit, stop);
-  std::vector<const json*> waits;
+Task<reports::ClusterLocks> survey_locks(const InsightParts& parts, std::stop_token stop) {
+  peers::Question question{.ask = "waits"};
+  PeerReplies replies = co_await parts.queries.ask_all(question, kQuickReplyLimit, stop);
+  std::vector<peers::Wait> waits;
   std::uint64_t left_out = 0;
-  json local_locks = json::array();
-  for (const PeerReply& peer : first) {
-    if (json_fields::flag(peer.reply, "local_locks")) local_locks.push_back(peer.node);
-    left_out += json_fields::number(peer.reply, "left_out");
-    for (const json& wait : json_fields::list(peer.reply, "waits"))
-      waits.push_back(&wait);
+  std::vector<std::string> local_locks;
+  for (const auto& [peer, reply] : decode_replies<peers::Waits>(replies)) {
+    if (reply.local_locks) local_locks.push_back(peer.node);
+    left_out += reply.left_out;
+    waits.insert(waits.end(), reply.waits.begin(), reply.waits.end());
   }
-  std::ranges::sort(waits, std::greater(), [](const json* wait) { return age_of(*wait); });
-  json wanted = json::array();
-  for (const json* wait : waits) {
-    const json& key = json_fields::field(*wait, "lock");
-    if (std::ranges::count(wanted, key) != 0) continue;
+  std::ranges::sort(waits, std::greater(), &peers::Wait::for_ms);
+  std::vector<peers::LockKey> wanted;
+  for (const peers::Wait& wait : waits) {
+    if (std::ranges::count(wanted, wait.lock) != 0) continue;
     if (wanted.size() < kMostLockWaits)
-      wanted.push_back(key);
+      wanted.push_back(wait.lock);
     else
       ++left_out;
   }
-  PeerReplies last = first;
-  const json second_question = {{"ask", "holders"}, {"wanted", wanted}};
-  if (!wanted.empty()) last = co_await parts.queries.ask_all(second_question, kSearchReplyLimit, stop, first);
-  json report = join_locks(wanted, last);
-  report["local_locks"] = std::move(local_locks);
-  report["left_out"] = json_fields::number(report, "left_out") + left_out;
+  question = {.ask = "holders", .wanted = wanted};
+  if (!wanted.empty()) replies = co_await parts.queries.ask_all(question, kSearchReplyLimit, stop, replies);
+  reports::ClusterLocks report = join_locks(wanted, std::move(replies));
+  report.local_locks = std::move(local_locks);
+  report.left_out += left_out;
   co_return report;
 }
 
-std::string holder_in_words(const json& holder) {
-  std::string words = "node " + json_fields::text(holder, "node");
-  if (const json& process = json_fields::field(holder, "process"); process.is_object())
-    words += ", " + process_in_words(process);
-  if (const std::string missing = json_fields::text(holder, "missing"); !missing.empty()) words += ", but " + missing;
+std::string holder_in_words(const reports::Holder& holder) {
+  std::string words = "node " + holder.node;
+  if (holder.hold.process && *holder.hold.process) words += ", " + process_in_words(*holder.hold.process);
+  if (!holder.missing.empty()) words += ", but " + holder.missing;
   return words;
 }
 

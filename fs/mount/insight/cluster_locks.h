@@ -1,5 +1,4 @@
 /// Joins the nodes' replies (lock_report.h) into the report of corral locks --cluster, and finds deadlocks.
-/// corral-locks(8) describes the fields.
 #pragma once
 
 #include <stop_token>
@@ -9,12 +8,12 @@
 
 namespace corral {
 
-Task<nlohmann::json> survey_locks(const InsightParts& parts, std::stop_token stop);
+Task<reports::ClusterLocks> survey_locks(const InsightParts& parts, std::stop_token stop);
 
 /// Pure. `replies` are those to the question for the holders of `wanted`.
-nlohmann::json join_locks(const nlohmann::json& wanted, const PeerReplies& replies);
+reports::ClusterLocks join_locks(const std::vector<peers::LockKey>& wanted, PeerReplies replies);
 
-/// For an entry of "holders": "node b, flock (PID 812, user root)".
-std::string holder_in_words(const nlohmann::json& holder);
+/// "node b, flock (PID 812, user root)".
+std::string holder_in_words(const reports::Holder& holder);
 
 }  // namespace corral

@@ -4,14 +4,11 @@
 
 #include <fmt/ranges.h>
 
-#include "base/json_fields.h"
 #include "fs/mount/insight/cluster_activity.h"
 #include "fs/mount/insight/file_names.h"
 #include "fs/mount/insight/scattered_moves.h"
 
 namespace corral {
-
-using nlohmann::json;
 
 namespace {
 constexpr Duration kContentionPeriod = std::chrono::seconds(2);
@@ -35,25 +32,22 @@ bool is_contended(const Activity::Moves& moves, Duration period) {
   return moves.hand_overs() >= 2 && (moves_at(10, moves, period) || costs_much(moves, period));
 }
 
-json describe_contended(const char* type, std::uint64_t number, const std::string& path, const Activity::Moves& moves,
-                        Duration period, Duration lasted) {
-  return {{"type", type},
-          {"number", number},
-          {"path", path},
-          {"hand_overs_per_s", static_cast<double>(moves.hand_overs()) / std::chrono::duration<double>(period).count()},
-          {"for_ms", static_cast<std::uint64_t>(lasted / std::chrono::milliseconds(1))},
-          {"sustained", lasted >= kSustainedAfter}};
+reports::Contended describe_contended(const char* type, std::uint64_t number, const std::string& path,
+                                      const Activity::Moves& moves, Duration period, Duration lasted) {
+  const double rate = static_cast<double>(moves.hand_overs()) / std::chrono::duration<double>(period).count();
+  return {.moving = reports::Moving{type, number, path, rate},
+          .for_ms = static_cast<std::uint64_t>(lasted / std::chrono::milliseconds(1)),
+          .sustained = lasted >= kSustainedAfter};
 }
 
-std::string contention_in_words(const json& entry, std::uint64_t for_ms) {
+std::string contention_in_words(const reports::Contention& entry, std::uint64_t for_ms) {
   std::vector<std::string> sides;
-  for (const json& side : entry.at("nodes"))
+  for (const reports::Side& side : entry.nodes)
     if (sides.size() < kMostSidesInEvent)
-      sides.push_back(fmt::format("{} on {}", process_in_words(side.at("process")), json_fields::text(side, "node")));
-  const std::string advice = json_fields::text(entry, "advice");
+      sides.push_back(fmt::format("{} on {}", process_in_words(side.process), side.node));
   return fmt::format("{} has been moving between nodes for {} s, now {:.0f} times a second: {}.{}{}",
-                     contended_in_words(entry), for_ms / 1000, json_fields::real(entry, "hand_overs_per_s"),
-                     fmt::join(sides, "; "), advice.empty() ? "" : " ", advice);
+                     contended_in_words(entry.moving), for_ms / 1000, entry.moving.hand_overs_per_s,
+                     fmt::join(sides, "; "), entry.advice.empty() ? "" : " ", entry.advice);
 }
 }  // namespace
 
@@ -66,8 +60,8 @@ Task<void> ContentionWatch::look(std::stop_token stop) {
   close_period();
   const Time now = parts_.executor.now();
   std::erase_if(told_at_, [now](const auto& entry) { return now - entry.second >= kRepeatEventAfter; });
-  const bool has_news = std::ranges::any_of(contended_, [this](const json& entry) {
-    return entry.at("sustained") == true && !told_at_.contains(entry.at("number"));
+  const bool has_news = std::ranges::any_of(contended_, [this](const reports::Contended& entry) {
+    return entry.sustained && !told_at_.contains(entry.moving.number);
   });
   if (has_news && now >= next_survey_) co_await report(std::move(stop));
 }
@@ -91,7 +85,7 @@ void ContentionWatch::close_period() {
   since_ = std::move(since);
   std::ranges::sort(worst, std::greater(), [](const auto* entry) { return entry->second.weight(); });
   worst.resize(std::min(worst.size(), kMostContendedListed));
-  contended_ = json::array();
+  contended_.clear();
   FileNames names(parts_.filesystem);
   for (const auto* entry : worst) {
     const auto& [number, moves] = *entry;
@@ -109,35 +103,27 @@ void ContentionWatch::close_period() {
 
 Task<void> ContentionWatch::report(std::stop_token stop) {
   next_survey_ = parts_.executor.now() + kBetweenSurveys;
-  const json survey = co_await survey_activity(parts_, std::chrono::seconds(1), stop);
+  const reports::ClusterActivity survey = co_await survey_activity(parts_, std::chrono::seconds(1), stop);
+  const std::string& self = parts_.queries.own_name();
   std::size_t events = 0;
-  for (const json& own : contended_) {
-    const std::uint64_t number = own.at("number");
-    if (stop.stop_requested() || own.at("sustained") != true || told_at_.contains(number)) continue;
+  for (const reports::Contended& own : contended_) {
+    const std::uint64_t number = own.moving.number;
+    if (stop.stop_requested() || !own.sustained || told_at_.contains(number)) continue;
     if (++events > kMostEventsOfSurvey) break;
-    const json& all = survey.at("contended");
-    auto found = std::ranges::find(all, number, [](const json& one) { return json_fields::number(one, "number"); });
+    const std::vector<reports::Contention>& all = survey.contended;
+    auto found = std::ranges::find(all, number, [](const reports::Contention& one) { return one.moving.number; });
     // Files that replace each other look like a single one in a short survey.
     if (found == all.end() && number == kScatteredMoves) found = all.begin();
     // The contention may have ended during the survey.
-    json entry = found != all.end() ? *found : own;
-    if (number == kScatteredMoves) entry["path"] = own.at("path");
-    if (found == all.end()) entry["nodes"].push_back({{"node", parts_.queries.own_name()}, {"process", nullptr}});
-    const std::string detail = contention_in_words(entry, own.at("for_ms"));
-    const json about = {{"path", entry.at("path")}, {"number", number}, {"cause", json_fields::text(entry, "cause")}};
+    auto entry = found != all.end() ? *found : reports::Contention{.moving = own.moving, .nodes = {{.node = self}}};
+    if (number == kScatteredMoves) entry.moving.path = own.moving.path;
+    const std::string detail = contention_in_words(entry, own.for_ms);
+    nlohmann::json event = peers::Contention{.path = entry.moving.path, .number = number, .cause = entry.cause};
     told_at_[number] = parts_.executor.now();
-    parts_.tell_event("contention", detail, about);
-    json event = about;
-    event.update({{"event", "contention"},
-                  {"node", parts_.queries.own_name()},
-                  {"by", parts_.queries.own_name()},
-                  {"detail", detail}});
-    parts_.queries.tell_all({{"about", "contention"}, {"event", std::move(event)}});
+    parts_.tell_event("contention", detail, event);
+    event.update(reports::Event{.event = "contention", .node = self, .by = self, .detail = detail});
+    parts_.queries.tell_all(peers::News{.about = "contention", .event = std::move(event)});
   }
-}
-
-void ContentionWatch::heard(const json& news) {
-  told_at_[json_fields::number(json_fields::field(news, "event"), "number")] = parts_.executor.now();
 }
 
 }  // namespace corral

@@ -5,6 +5,7 @@
 #include <map>
 #include <stop_token>
 
+#include "fs/control/reports/status.h"
 #include "fs/fuse/state/activity.h"
 #include "fs/mount/insight/insight_parts.h"
 
@@ -17,9 +18,9 @@ class ContentionWatch {
   /// Call this once a second.
   Task<void> look(std::stop_token stop);
   /// Another node has reported the file.
-  void heard(const nlohmann::json& news);
-  /// The worst files of the last seconds: "type", "number", "path", "hand_overs_per_s", "for_ms" and "sustained".
-  const nlohmann::json& contended() const { return contended_; }
+  void heard(std::uint64_t number) { told_at_[number] = parts_.executor.now(); }
+  /// The worst files of the last seconds.
+  const std::vector<reports::Contended>& contended() const { return contended_; }
 
  private:
   void close_period();
@@ -31,7 +32,7 @@ class ContentionWatch {
   std::map<std::uint64_t, Time> since_;    ///< by number, for what was contended in every period since
   std::map<std::uint64_t, Time> told_at_;  ///< by any node, lately
   Time next_survey_{};
-  nlohmann::json contended_ = nlohmann::json::array();
+  std::vector<reports::Contended> contended_;
 };
 
 }  // namespace corral

@@ -2,12 +2,9 @@
 
 #include <algorithm>
 
-#include "base/json_fields.h"
 #include "fs/mount/insight/file_names.h"
 
 namespace corral {
-
-using nlohmann::json;
 
 namespace {
 /// The question for their sizes and its reply must fit into a message.
@@ -16,11 +13,9 @@ constexpr std::size_t kMostDeleted = 20'000;
 constexpr std::size_t kMostDescribedFiles = 100;
 constexpr std::size_t kMostUsersOfFile = 4;
 
-std::set<BlockNo> inodes_in(const json& list) {
-  std::set<BlockNo> inodes;
-  for (const json& number : list)
-    if (number.is_number_unsigned() && inodes.size() < kMostDeleted) inodes.emplace(number.get<std::uint64_t>());
-  return inodes;
+std::set<BlockNo> inodes_in(std::span<const std::uint64_t> list) {
+  list = list.first(std::min(list.size(), kMostDeleted));
+  return std::set<BlockNo>(list.begin(), list.end());
 }
 
 bool is_referred_to(const Inode* inode) {
@@ -34,22 +29,19 @@ bool seems_deleted(const Inode& inode) {
 
 using Sizes = std::map<BlockNo, std::optional<std::uint64_t>>;
 
-void add_sizes(Sizes& sizes, const PeerReplies& replies) {
-  for (const PeerReply& peer : replies) {
-    for (const json& entry : json_fields::list(peer.reply, "sizes"))
-      if (entry.is_array() && entry.size() == 2 && entry[0].is_number_unsigned() && entry[1].is_number_unsigned())
-        if (const auto found = sizes.find(BlockNo(entry[0].get<std::uint64_t>())); found != sizes.end())
-          found->second = entry[1].get<std::uint64_t>();
-    for (const BlockNo inode : inodes_in(json_fields::list(peer.reply, "linked")))
+void add_sizes(Sizes& sizes, PeerReplies& replies) {
+  for (const auto& [peer, reply] : decode_replies<peers::Sizes>(replies)) {
+    for (const auto& [inode, bytes] : reply.sizes)
+      if (const auto found = sizes.find(BlockNo(inode)); found != sizes.end()) found->second = bytes;
+    for (const BlockNo inode : inodes_in(reply.linked))
       sizes.erase(inode);
   }
 }
 
-json question_about(const char* subject, const std::vector<BlockNo>& inodes) {
-  json numbers = json::array();
-  for (const BlockNo inode : inodes)
-    numbers.push_back(inode.value);
-  return {{"ask", subject}, {"inodes", std::move(numbers)}};
+peers::Question question_about(const char* subject, const std::vector<BlockNo>& inodes) {
+  std::vector<std::uint64_t> numbers(inodes.size());
+  std::ranges::transform(inodes, numbers.begin(), &BlockNo::value);
+  return {.ask = subject, .inodes = std::move(numbers)};
 }
 
 std::vector<BlockNo> choose_described(const Sizes& sizes) {
@@ -65,7 +57,7 @@ std::vector<BlockNo> choose_described(const Sizes& sizes) {
 }
 }  // namespace
 
-json report_deleted(const InsightParts& parts) {
+peers::Deleted report_deleted(const InsightParts& parts) {
   std::vector<std::uint64_t> inodes;
   std::uint64_t left_out = 0;
   parts.filesystem.inodes().for_each([&](const Inode& inode) {
@@ -75,11 +67,11 @@ json report_deleted(const InsightParts& parts) {
     else
       ++left_out;
   });
-  return {{"inodes", std::move(inodes)}, {"left_out", left_out}};
+  return {.inodes = std::move(inodes), .left_out = left_out};
 }
 
-json report_sizes(const InsightParts& parts, const json& inodes) {
-  json reply = {{"sizes", json::array()}, {"linked", json::array()}};
+peers::Sizes report_sizes(const InsightParts& parts, const std::vector<std::uint64_t>& inodes) {
+  peers::Sizes reply;
   Volume& volume = parts.filesystem.volume();
   for (const BlockNo inode : inodes_in(inodes)) {
     const Glock* glock = volume.glocks.find({GlockType::inode, inode.value});
@@ -88,14 +80,14 @@ json report_sizes(const InsightParts& parts, const json& inodes) {
     if (block == nullptr) continue;
     const auto& dinode = block->as<ondisk::Dinode>();
     if (dinode.nlink != 0)
-      reply["linked"].push_back(inode.value);
+      reply.linked.push_back(inode.value);
     else
-      reply["sizes"].push_back({inode.value, dinode.blocks.value() * volume.geometry.block_size()});
+      reply.sizes.push_back({inode.value, dinode.blocks.value() * volume.geometry.block_size()});
   }
   return reply;
 }
 
-Task<json> report_users(const InsightParts& parts, json inodes) {
+Task<peers::Users> report_users(const InsightParts& parts, std::vector<std::uint64_t> inodes) {
   std::set<BlockNo> used = inodes_in(inodes);
   std::erase_if(used, [&](BlockNo inode) { return !is_referred_to(parts.filesystem.inodes().peek(inode)); });
   // With very many processes a scan takes too long, and then the last users of the files must do.
@@ -109,31 +101,27 @@ Task<json> report_users(const InsightParts& parts, json inodes) {
   if (all) users = std::move(all);
   FileNames names(parts.filesystem);
   names.learn(users);
-  json files = json::array();
+  peers::Users reply;
   for (const BlockNo inode : used) {
     const Inode* known = parts.filesystem.inodes().peek(inode);
     if (!is_referred_to(known)) continue;
-    json processes = json::array();
+    reports::FileUse use{.open = known->opens != 0, .searched = is_complete};
     for (const auto& [id, user] : users ? *users : ProcessFinder::Found::value_type())
-      if (user.files.contains(inode) && processes.size() < kMostUsersOfFile)
-        processes.push_back(describe_process(user));
-    files.push_back({{"inode", inode.value},
-                     {"path", names.path_of(inode)},
-                     {"open", known->opens != 0},
-                     {"searched", is_complete},
-                     {"processes", std::move(processes)}});
+      if (user.files.contains(inode) && use.processes.size() < kMostUsersOfFile)
+        use.processes.push_back(describe_process(user));
+    reply.files.push_back({.use = std::move(use), .inode = inode.value, .path = names.path_of(inode)});
   }
-  co_return json{{"files", std::move(files)}};
+  co_return reply;
 }
 
-Task<json> survey_deleted(const InsightParts& parts, std::stop_token stop) {
-  const json first_question = {{"ask", "deleted"}};
+Task<reports::DeletedFiles> survey_deleted(const InsightParts& parts, std::stop_token stop) {
+  const peers::Question first_question{.ask = "deleted"};
   PeerReplies replies = co_await parts.queries.ask_all(first_question, kQuickReplyLimit, stop);
   Sizes sizes;
   std::uint64_t left_out = 0;
-  for (const PeerReply& peer : replies) {
-    left_out += json_fields::number(peer.reply, "left_out");
-    for (const BlockNo inode : inodes_in(json_fields::list(peer.reply, "inodes"))) {
+  for (const auto& [peer, reply] : decode_replies<peers::Deleted>(replies)) {
+    left_out += reply.left_out;
+    for (const BlockNo inode : inodes_in(reply.inodes)) {
       if (sizes.size() < kMostDeleted)
         sizes[inode];
       else
@@ -148,26 +136,21 @@ Task<json> survey_deleted(const InsightParts& parts, std::stop_token stop) {
   inodes = choose_described(sizes);
   replies = co_await parts.queries.ask_all(question_about("users", inodes), kSearchReplyLimit, stop, replies);
 
-  json files = json::array();
+  const auto users = decode_replies<peers::Users>(replies);
+  reports::DeletedFiles report{.survey = reports::Survey{.missing = list_missing(replies)},
+                               .left_out = left_out + sizes.size() - inodes.size()};
   for (const BlockNo inode : inodes) {
-    const std::optional<std::uint64_t> bytes = sizes.at(inode);
-    json file = {
-        {"inode", inode.value}, {"bytes", bytes ? json(*bytes) : json()}, {"path", ""}, {"nodes", json::array()}};
-    for (const PeerReply& peer : replies) {
-      for (const json& use : json_fields::list(peer.reply, "files")) {
-        if (json_fields::number(use, "inode") != inode.value) continue;
-        file["path"] = better_path(json_fields::text(file, "path"), json_fields::text(use, "path"));
-        file["nodes"].push_back({{"node", peer.node},
-                                 {"open", json_fields::flag(use, "open")},
-                                 {"searched", json_fields::flag(use, "searched")},
-                                 {"processes", json_fields::list(use, "processes")}});
+    reports::DeletedFile file{.inode = inode.value, .bytes = sizes.at(inode)};
+    for (const auto& [peer, reply] : users) {
+      for (const peers::UsedFile& used : reply.files) {
+        if (used.inode != inode.value) continue;
+        file.path = better_path(file.path, used.path);
+        file.nodes.push_back({.use = used.use, .node = peer.node});
       }
     }
-    if (!file["nodes"].empty()) files.push_back(std::move(file));
+    if (!file.nodes.empty()) report.deleted.push_back(std::move(file));
   }
-  co_return json{{"deleted", std::move(files)},
-                 {"left_out", left_out + sizes.size() - inodes.size()},
-                 {"missing", list_missing(replies)}};
+  co_return report;
 }
 
 }  // namespace corral

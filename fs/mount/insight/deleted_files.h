@@ -1,5 +1,5 @@
 /// Finds the deleted files whose space is not free because a node still uses them, for corral df --deleted.
-/// corral-df(8) describes the fields. It takes three rounds of questions:
+/// It takes three rounds of questions:
 ///
 ///     deleted  Which of your inodes in use are deleted? Only one of several users may know that.
 ///     sizes    How large are these? Only a node that holds an inode's glock knows.
@@ -12,10 +12,10 @@
 
 namespace corral {
 
-Task<nlohmann::json> survey_deleted(const InsightParts& parts, std::stop_token stop);
+Task<reports::DeletedFiles> survey_deleted(const InsightParts& parts, std::stop_token stop);
 
-nlohmann::json report_deleted(const InsightParts& parts);
-nlohmann::json report_sizes(const InsightParts& parts, const nlohmann::json& inodes);
-Task<nlohmann::json> report_users(const InsightParts& parts, nlohmann::json inodes);
+peers::Deleted report_deleted(const InsightParts& parts);
+peers::Sizes report_sizes(const InsightParts& parts, const std::vector<std::uint64_t>& inodes);
+Task<peers::Users> report_users(const InsightParts& parts, std::vector<std::uint64_t> inodes);
 
 }  // namespace corral

@@ -4,10 +4,9 @@
 #include <functional>
 #include <string>
 
-#include <nlohmann/json.hpp>
-
 #include "fs/fuse/front.h"
 #include "fs/mount/insight/disk_jobs.h"
+#include "fs/mount/insight/peer_messages.h"
 #include "fs/mount/insight/process_finder.h"
 #include "fs/node/peer_queries.h"
 
@@ -31,8 +30,7 @@ inline constexpr Duration kQuickReplyLimit = std::chrono::milliseconds(450);
 inline constexpr Duration kSearchLimit = std::chrono::milliseconds(350);
 inline constexpr Duration kSearchReplyLimit = kSearchLimit + std::chrono::milliseconds(300);
 
-/// The "missing" of a report: each node that has not replied, and each that has failed and not rejoined, with "node"
-/// and "reason".
-nlohmann::json list_missing(const PeerReplies& replies);
+/// Each node that has not replied, and each that has failed and not rejoined.
+std::vector<reports::MissingNode> list_missing(PeerReplies replies);
 
 }  // namespace corral

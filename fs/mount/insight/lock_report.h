@@ -13,8 +13,7 @@ namespace corral {
 /// A report has at most so many waiters.
 inline constexpr std::size_t kMostLockWaits = 200;
 
-nlohmann::json report_waits(const InsightParts& parts);
-/// `wanted` is a list of entries of "lock" from report_waits().
-Task<nlohmann::json> report_holders(const InsightParts& parts, nlohmann::json wanted);
+peers::Waits report_waits(const InsightParts& parts);
+Task<peers::Holders> report_holders(const InsightParts& parts, std::vector<peers::LockKey> wanted);
 
 }  // namespace corral

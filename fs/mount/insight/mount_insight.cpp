@@ -1,6 +1,5 @@
 #include "fs/mount/insight/mount_insight.h"
 
-#include "base/json_fields.h"
 #include "fs/control/control_socket.h"
 #include "fs/mount/insight/activity_report.h"
 #include "fs/mount/insight/cluster_activity.h"
@@ -15,10 +14,10 @@ using nlohmann::json;
 namespace {
 constexpr Duration kBetweenWatchLooks = std::chrono::seconds(1);
 
-Duration interval_in(const json& request) {
-  constexpr std::uint64_t kShortestMs = 100;
-  constexpr std::uint64_t kLongestMs = 3'600'000;
-  return std::chrono::milliseconds(std::clamp(json_fields::number(request, "interval_ms"), kShortestMs, kLongestMs));
+Duration limited_interval(std::int64_t interval_ms) {
+  constexpr std::int64_t kShortestMs = 100;
+  constexpr std::int64_t kLongestMs = 3'600'000;
+  return std::chrono::milliseconds(std::clamp(interval_ms, kShortestMs, kLongestMs));
 }
 }  // namespace
 
@@ -73,65 +72,72 @@ Task<Result<json>> MountInsight::run(json request, std::stop_token stop) {
   const auto end = [&either] { either.request_stop(); };
   const std::stop_callback client_gone(stop, end);
   const std::stop_callback mount_ends(ending_.get_token(), end);
-  const std::string command = command_of(request);
+  CO_TRY(const auto asked, decode<reports::ActivityRequest>(request));
+  const auto complete = [this](auto report) {
+    report.survey.node = queries_.own_name();
+    report.survey.lock_table = parts_.filesystem.superblock().lock_table;
+    return json(report);
+  };
   json report;
-  if (pass && command == "cluster-activity")
-    report = co_await survey_activity(parts_, interval_in(request), either.get_token());
-  if (pass && command == "cluster-locks") report = co_await survey_locks(parts_, either.get_token());
-  if (pass && command == "deleted-files") report = co_await survey_deleted(parts_, either.get_token());
+  if (pass && asked.command == "cluster-activity")
+    report = complete(co_await survey_activity(parts_, limited_interval(asked.interval_ms), either.get_token()));
+  if (pass && asked.command == "cluster-locks") report = complete(co_await survey_locks(parts_, either.get_token()));
+  if (pass && asked.command == "deleted-files") report = complete(co_await survey_deleted(parts_, either.get_token()));
   if (either.stop_requested()) co_return fail(ECANCELED, "this node has left the cluster meanwhile");
-  report.update({{"node", queries_.own_name()}, {"lock_table", parts_.filesystem.superblock().lock_table}});
   co_return report;
 }
 
 Task<json> MountInsight::answer(json question, std::stop_token stop) {
-  json reply = co_await dispatch(std::move(question), std::move(stop));
-  reply["absent"] = absent();
+  peers::Question asked = decode<peers::Question>(question).value_or(peers::Question());
+  json reply = co_await dispatch(std::move(asked), std::move(stop));
+  reply.update(peers::Absent{absent()});
   co_return reply;
 }
 
-Task<json> MountInsight::dispatch(json question, std::stop_token stop) {
-  const std::string subject = json_fields::text(question, "ask");
-  if (subject == "activity") co_return co_await sample_activity(parts_, interval_in(question), std::move(stop));
+Task<json> MountInsight::dispatch(peers::Question question, std::stop_token stop) {
+  const std::string& subject = question.ask;
+  if (subject == "activity" && question.interval_ms)
+    co_return co_await sample_activity(parts_, limited_interval(*question.interval_ms), std::move(stop));
   if (subject == "waits") co_return report_waits(parts_);
-  if (subject == "holders") co_return co_await report_holders(parts_, json_fields::list(question, "wanted"));
+  if (subject == "holders" && question.wanted) co_return co_await report_holders(parts_, *question.wanted);
   if (subject == "deleted") co_return report_deleted(parts_);
-  if (subject == "sizes") co_return report_sizes(parts_, json_fields::list(question, "inodes"));
-  if (subject == "users") co_return co_await report_users(parts_, json_fields::list(question, "inodes"));
+  if (subject == "sizes" && question.inodes) co_return report_sizes(parts_, *question.inodes);
+  if (subject == "users" && question.inodes) co_return co_await report_users(parts_, *question.inodes);
   if (subject == "space") co_return space_.counters();
-  co_return json{{"error", "it runs an older release"}};
+  co_return PeerRefusal{"it runs an older release"};
 }
 
-void MountInsight::heard(const json& news) {
-  const std::string subject = json_fields::text(news, "about");
-  if (subject == "space") space_.heard(news);
-  if (subject != "contention") return;
-  contention_.heard(news);
-  note_event_(json_fields::dump(json_fields::field(news, "event")));
+void MountInsight::heard(const json& message) {
+  const peers::News news = decode<peers::News>(message).value_or(peers::News());
+  if (news.about == "space" && news.space) space_.heard(*news.space);
+  if (news.about != "contention" || !news.event) return;
+  if (const auto about = decode<peers::Contention>(*news.event)) contention_.heard(about->number);
+  note_event_(json_line(*news.event));
 }
 
-json MountInsight::absent() const {
-  json nodes = json::array();
+std::vector<reports::MissingNode> MountInsight::absent() const {
+  std::vector<reports::MissingNode> nodes;
   if (parts_.node == nullptr) return nodes;
   for (const auto& [name, reason] : parts_.node->absent_nodes().list())
-    nodes.push_back({{"node", name}, {"reason", reason}});
+    nodes.push_back({name, reason});
   return nodes;
 }
 
-void MountInsight::add_to_status(json& status) const {
-  status.update({{"space", space_.describe()}, {"contended", contention_.contended()}, {"absent", absent()}});
+void MountInsight::add_to_status(reports::Status& status) const {
+  status.space = space_.describe();
+  status.contended = contention_.contended();
+  status.absent = absent();
 }
 
-void MountInsight::add_to_locks(json& locks) const {
-  std::size_t waiting = 0;
-  parts_.front.activity().lock_waits(0, waiting);
-  locks.update({{"contended", contention_.contended()}, {"waiting_requests", waiting}});
+void MountInsight::add_to_locks(reports::Locks& locks) const {
+  parts_.front.activity().lock_waits(0, locks.waiting_requests);
+  locks.contended = contention_.contended();
 }
 
-void MountInsight::add_to_counters(json& counters) {
+void MountInsight::add_to_counters(reports::Counters& counters) {
   const WaitTimes waits = parts_.front.activity().waits();
   const auto seconds = [](Duration time) { return std::chrono::duration<double>(time).count(); };
-  counters["wait_seconds"] = {
+  counters.wait_seconds = {
       {"disk", seconds(waits.disk)}, {"locks", seconds(waits.locks)}, {"journal", seconds(waits.journal)}};
 }
 

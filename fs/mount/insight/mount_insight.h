@@ -1,7 +1,7 @@
 /// Shows an operator on any node what all nodes are doing. It serves these commands of the control socket, and answers
 /// the other nodes' questions for them (fs/node/peer_queries.h):
 ///
-///     cluster-activity  "interval_ms"; for corral top --cluster (cluster_activity.h)
+///     cluster-activity  for corral top --cluster (cluster_activity.h)
 ///     cluster-locks     for corral locks --cluster (cluster_locks.h)
 ///     deleted-files     for corral df --deleted (deleted_files.h)
 ///
@@ -11,6 +11,8 @@
 
 #include <stop_token>
 
+#include "fs/control/reports/counters.h"
+#include "fs/control/reports/locks.h"
 #include "fs/mount/insight/contention_watch.h"
 #include "fs/mount/insight/space_watch.h"
 
@@ -33,21 +35,18 @@ class MountInsight {
 
   static bool knows(const nlohmann::json& request);
   Task<Result<nlohmann::json>> run(nlohmann::json request, std::stop_token stop);
-  /// Adds "space", "contended" and "absent".
-  void add_to_status(nlohmann::json& status) const;
-  /// Adds "contended", and "waiting_requests", which counts this node's requests that wait for any lock.
-  void add_to_locks(nlohmann::json& locks) const;
-  /// Adds "wait_seconds".
-  void add_to_counters(nlohmann::json& counters);
+  void add_to_status(reports::Status& status) const;
+  void add_to_locks(reports::Locks& locks) const;
+  void add_to_counters(reports::Counters& counters);
   bool is_idle() const { return space_.is_idle(); }
   /// Ends all commands, and returns when nothing waits for the filesystem any more.
   Task<void> end();
 
  private:
   Task<nlohmann::json> answer(nlohmann::json question, std::stop_token stop);
-  Task<nlohmann::json> dispatch(nlohmann::json question, std::stop_token stop);
-  void heard(const nlohmann::json& news);
-  nlohmann::json absent() const;
+  Task<nlohmann::json> dispatch(peers::Question question, std::stop_token stop);
+  void heard(const nlohmann::json& message);
+  std::vector<reports::MissingNode> absent() const;
   Task<void> watch_space();
   Task<void> watch_contention();
 

@@ -4,7 +4,6 @@
 #include <atomic>
 
 #include <fmt/format.h>
-#include <nlohmann/json.hpp>
 #include <sys/sysmacros.h>
 #include <unistd.h>
 
@@ -94,12 +93,12 @@ ProcessesById scan_for_users(ProcessScan& scan, dev_t device, const std::set<Blo
 }
 }  // namespace
 
-nlohmann::json describe_process(const ProcessFacts& facts) {
-  return {{"pid", facts.process},
-          {"uid", facts.uid},
-          {"command", escaped(facts.name)},
-          {"unit", escaped(facts.owner.unit)},
-          {"container", escaped(facts.owner.container)}};
+reports::Process describe_process(const ProcessFacts& facts) {
+  return {.pid = facts.process,
+          .uid = facts.uid,
+          .command = escaped(facts.name),
+          .unit = escaped(facts.owner.unit),
+          .container = escaped(facts.owner.container)};
 }
 
 Task<ProcessFinder::Found> ProcessFinder::identify(Search search, Time due) {

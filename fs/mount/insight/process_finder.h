@@ -9,13 +9,13 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
 #include <sys/types.h>
 
 #include "base/async/detached_worker.h"
 #include "base/async/task.h"
 #include "base/process/process_state.h"
 #include "base/strong.h"
+#include "fs/control/reports/cluster.h"
 #include "fs/mount/users/process_owner.h"
 
 namespace corral {
@@ -28,8 +28,7 @@ struct ProcessFacts : ThreadFacts {
   std::map<BlockNo, std::string> files;
 };
 
-/// "pid", "uid", "command", "unit" and "container". The text is escaped.
-nlohmann::json describe_process(const ProcessFacts& facts);
+reports::Process describe_process(const ProcessFacts& facts);
 
 class ProcessFinder {
  public:

@@ -7,6 +7,7 @@
 
 #include <stop_token>
 
+#include "fs/control/reports/status.h"
 #include "fs/core/space/statfs_counters.h"
 #include "fs/mount/insight/insight_parts.h"
 
@@ -22,29 +23,25 @@ class SpaceWatch {
   /// Call this once a second. It may read the disk, but never waits long for another node.
   Task<void> look(std::stop_token stop);
   /// This node's reply to the question "space".
-  nlohmann::json counters() const;
+  peers::Space counters() const;
   /// Takes another node's sum.
-  void heard(const nlohmann::json& news);
-  /// "size_bytes", "free_bytes" and "low".
-  nlohmann::json describe() const;
+  void heard(const peers::SpaceSum& sum);
+  reports::Space describe() const;
   /// False while it reads the statfs file, which it does if no node has that cached.
   bool is_idle() const { return !is_reading_; }
 
  private:
   bool is_due() const;
   Task<void> add_up(std::stop_token stop);
-  /// This node's own figures, which come back with the sum that includes them.
-  nlohmann::json mark() const;
-  nlohmann::json own_mark_in(const nlohmann::json& marks) const;
-  void take_mark(const nlohmann::json& mark);
-  void tell_others(const nlohmann::json& marks) const;
+  peers::SpaceMark mark() const;
+  void tell_others(peers::SpaceSum sum) const;
   void take(std::uint64_t total_blocks, std::uint64_t free_blocks);
 
   const InsightParts& parts_;
   StatfsCounters& counters_;
   SpaceFigures known_;
-  SpaceFigures own_then_;  ///< this node's own figures as known_ includes them
-  std::uint64_t freed_then_;
+  /// This node's own figures as known_ includes them. A change since its reply is not in the sum, and still counts.
+  peers::SpaceMark own_then_;
   std::optional<Time> known_at_;
   ViewNumber view_then_{};
   bool is_low_ = false;

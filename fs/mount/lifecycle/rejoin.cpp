@@ -128,10 +128,10 @@ Task<Result<>> Rejoin::begin_incarnation(std::vector<std::string> mounted) {
       mount_.front->continuity().attach(mount_.life->filesystem(), std::move(mounted)));
 }
 
-Task<nlohmann::json> Rejoin::find_dead_descriptors() {
+Task<std::vector<reports::DeadDescriptors>> Rejoin::find_dead_descriptors() {
   const LostHandles& handles = mount_.front->continuity().lost_handles();
   auto holders = co_await corral::find_dead_descriptors(mount_.helpers, mount_.kernel_mount.device_number(), handles);
-  const nlohmann::json list = list_remaining(holders, handles);
+  auto list = list_remaining(holders, handles);
   mount_.console.note_dead_descriptors(std::move(holders));
   co_return list;
 }
@@ -146,7 +146,7 @@ Task<void> Rejoin::serve() {
   mount_.front->continuity().losses().rejoined();
   // A later loser has stored to a mapping, and was dealt with as the holder of a descriptor.
   mount_.front->continuity().losses().writers().forget_losers();
-  const nlohmann::json holders = co_await find_dead_descriptors();
+  const auto holders = co_await find_dead_descriptors();
   std::string detail = describe_latest_losses(summary);
   if (!holders.empty()) detail += "; these processes must reopen their files: " + describe_dead_descriptors(holders);
   mount_.tell_own_event("rejoined", detail, {{"dead_descriptors", holders}});

@@ -32,7 +32,7 @@ class Rejoin {
   Task<void> rejoin(RejoinWaits& waits);
   Task<Result<>> begin_incarnation(std::vector<std::string> mounted);
   Task<void> serve();
-  Task<nlohmann::json> find_dead_descriptors();
+  Task<std::vector<reports::DeadDescriptors>> find_dead_descriptors();
 
   MountParts& mount_;
   std::unique_ptr<Predecessor> predecessor_;  ///< until the next incarnation serves

@@ -5,7 +5,6 @@
 #include <set>
 
 #include <fmt/ranges.h>
-#include <nlohmann/json.hpp>
 #include <sys/sysmacros.h>
 
 #include "base/process/process_scan.h"
@@ -49,26 +48,25 @@ Task<std::vector<DeadDescriptors>> find_dead_descriptors(HelperThreads& helpers,
   co_return std::move(*found);
 }
 
-nlohmann::json list_remaining(const std::vector<DeadDescriptors>& holders, const LostHandles& handles) {
-  nlohmann::json list = nlohmann::json::array();
+std::vector<reports::DeadDescriptors> list_remaining(const std::vector<DeadDescriptors>& holders,
+                                                     const LostHandles& handles) {
+  std::vector<reports::DeadDescriptors> list;
   for (const DeadDescriptors& holder : holders) {
     const auto files =
         std::ranges::count_if(holder.inodes, [&](BlockNo inode) { return handles.dead().contains(inode); });
     if (files == 0 || (kill(holder.process, 0) != 0 && errno == ESRCH)) continue;
-    list.push_back({{"process", holder.process}, {"name", holder.name}, {"unit", holder.unit}, {"files", files}});
+    list.push_back({.process = holder.process, .name = holder.name, .unit = holder.unit, .files = files});
     if (list.size() == kMostListed) break;
   }
   return list;
 }
 
-std::string describe_dead_descriptors(const nlohmann::json& list) {
+std::string describe_dead_descriptors(const std::vector<reports::DeadDescriptors>& list) {
   std::vector<std::string> names;
-  for (const nlohmann::json& one : list) {
+  for (const reports::DeadDescriptors& one : list) {
     if (names.size() == kMostDescribed)
       return fmt::format("{} and {} more", fmt::join(names, ", "), list.size() - names.size());
-    const std::string unit = one.value("unit", "");
-    names.push_back(
-        fmt::format("{} ({}{}{})", one.value("name", ""), one.value("process", 0), unit.empty() ? "" : ", ", unit));
+    names.push_back(fmt::format("{} ({}{}{})", one.name, one.process, one.unit.empty() ? "" : ", ", one.unit));
   }
   return fmt::format("{}", fmt::join(names, ", "));
 }

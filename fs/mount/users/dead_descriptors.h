@@ -8,9 +8,8 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
-
 #include "base/async/helper_threads.h"
+#include "fs/control/reports/status.h"
 #include "fs/fuse/loss/lost_handles.h"
 #include "fs/mount/host/kernel_mount.h"
 
@@ -27,10 +26,10 @@ struct DeadDescriptors {
 Task<std::vector<DeadDescriptors>> find_dead_descriptors(HelperThreads& helpers, KernelMount::DeviceNumber mount,
                                                          const LostHandles& handles);
 
-/// "dead_descriptors" of a status: [{"process", "name", "unit", "files"}].
-nlohmann::json list_remaining(const std::vector<DeadDescriptors>& holders, const LostHandles& handles);
+std::vector<reports::DeadDescriptors> list_remaining(const std::vector<DeadDescriptors>& holders,
+                                                     const LostHandles& handles);
 
 /// The first few of such a list: "nginx (812, nginx.service), bash (990)".
-std::string describe_dead_descriptors(const nlohmann::json& list);
+std::string describe_dead_descriptors(const std::vector<reports::DeadDescriptors>& list);
 
 }  // namespace corral

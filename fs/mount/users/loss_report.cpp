@@ -4,9 +4,9 @@
 
 namespace corral {
 
-nlohmann::json summarize_losses(const LostChanges& losses) {
+reports::Losses summarize_losses(const LostChanges& losses) {
   const LostChanges::Summary summary = losses.summary();
-  return {{"files", summary.files}, {"unreported", summary.unreported}, {"overflowed", summary.overflowed}};
+  return {.files = summary.files, .unreported = summary.unreported, .overflowed = summary.overflowed};
 }
 
 std::string describe_latest_losses(const LostChanges::Summary& summary) {
@@ -40,23 +40,20 @@ std::vector<nlohmann::json> events_about(const std::vector<JobProcess>& killed) 
 
 Result<nlohmann::json> answer_about_losses(LostChanges& losses, const nlohmann::json& request) {
   constexpr std::size_t kFilesPerReply = 2000;
-  const nlohmann::json after = request.value("after", nlohmann::json::array({0U, 0U}));
-  if (!after.is_array() || after.size() != 2 || !after[0].is_number_unsigned() || !after[1].is_number_unsigned())
-    return fail(EINVAL, "\"after\" must be an inode number and a generation");
-  nlohmann::json reply = summarize_losses(losses);
-  if (request.value("clear", nlohmann::json()) == true) {
+  TRY(const auto asked, decode<reports::LossRequest>(request));
+  reports::Losses reply = summarize_losses(losses);
+  if (asked.clear) {
     losses.clear();
-    return reply;
+    return nlohmann::json(reply);
   }
-  nlohmann::json& list = reply["list"] = nlohmann::json::array();
-  for (const auto& file :
-       losses.list({BlockNo(after[0].get<std::uint64_t>()), after[1].get<std::uint64_t>()}, kFilesPerReply))
-    list.push_back({{"inode", file.inode.address.value},
-                    {"generation", file.inode.formal_number},
-                    {"reported", file.reported},
-                    {"directory", file.directory.value},
-                    {"name", is_utf8(file.name) ? file.name : escaped(file.name)}});
-  return reply;
+  reply.list.emplace();
+  for (const auto& file : losses.list({BlockNo(asked.after.first), asked.after.second}, kFilesPerReply))
+    reply.list->push_back({.inode = file.inode.address.value,
+                           .generation = file.inode.formal_number,
+                           .reported = file.reported,
+                           .directory = file.directory.value,
+                           .name = is_utf8(file.name) ? file.name : escaped(file.name)});
+  return nlohmann::json(reply);
 }
 
 }  // namespace corral

@@ -3,25 +3,22 @@
 
 #include <string>
 
-#include <nlohmann/json.hpp>
-
 #include "base/log.h"
 #include "base/result.h"
+#include "fs/control/reports/status.h"
 #include "fs/fuse/loss/lost_changes.h"
 #include "fs/mount/users/job_ending.h"
 
 namespace corral {
 
-/// The object "lost_changes" of the status.
-nlohmann::json summarize_losses(const LostChanges& losses);
+reports::Losses summarize_losses(const LostChanges& losses);
 /// The detail of the event "rejoined".
 std::string describe_latest_losses(const LostChanges::Summary& summary);
 /// Logs a line for each process.
 void log_ended(const JobProcesses& ended, const std::string& directory, const Logger& log);
 /// The fields of the events "killed" that name these processes. A hook gets an event as one string, so each is short.
 std::vector<nlohmann::json> events_about(const std::vector<JobProcess>& killed);
-/// Replies to the command "lost". A reply lists few files, so that the event loop stays responsive. The next request
-/// continues "after" the last one.
+/// Replies to the command "lost".
 Result<nlohmann::json> answer_about_losses(LostChanges& losses, const nlohmann::json& request);
 
 }  // namespace corral

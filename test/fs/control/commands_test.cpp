@@ -22,7 +22,7 @@ TEST_CASE("locks are told with names of nodes, and the holders that are in the w
        "ranges": [{"slot": 0, "owner": 1, "process": 31, "mode": "write", "first": 0, "last": 9, "waiting": true,
                    "for_ms": 500, "waits_for": [{"slot": 1, "owner": 3}]}]}],
     "glocks_waited_for": ["inode 5: waited for"]})");
-  CHECK(LocksCommand::text(answer) ==
+  CHECK(LocksCommand::text(decode<reports::Locks>(answer).value()) ==
         "inode 32860 (glock), master alpha, blocked until the journal of node 2 is replayed\n"
         "    beta                 has EX\n"
         "    alpha                wants PR, for 1.234 s, behind beta\n"
@@ -30,7 +30,7 @@ TEST_CASE("locks are told with names of nodes, and the holders that are in the w
         "    alpha                process 31 wants write lock on bytes 0 to 9, for 0.500 s, behind beta\n"
         "Glocks of this mount that are changing state:\n"
         "    inode 5: waited for\n");
-  CHECK(LocksCommand::text(json::object()) == "This node sees no contended locks.\n");
+  CHECK(LocksCommand::text({}) == "This node sees no contended locks.\n");
 }
 
 TEST_CASE("rates are of the time between two answers") {
@@ -40,7 +40,8 @@ TEST_CASE("rates are of the time between two answers") {
     "requests": {"READ": {"count": 30, "total_us": 1100, "latency_log2_us": [10, 0, 0, 19, 0, 0, 1]},
                  "WRITE": {"count": 2, "total_us": 8, "latency_log2_us": [0, 0, 0, 2]}},
     "glocks": {"hits": 25, "held": 3}, "journal": {"flushes": 6}})");
-  const std::string text = TopCommand::text("/mydata", before, after);
+  const std::string text =
+      TopCommand::text("/mydata", decode<reports::Counters>(before).value(), decode<reports::Counters>(after).value());
   INFO(text);
   CHECK(text.starts_with("/mydata: 4 requests in flight, read 2.0 MiB/s, written 0.0 MiB/s, 1.0 errors/s\n"));
   CHECK(text.find("Glocks   3 in memory; per s: 10.0 hits, 0.0 waits") != std::string::npos);
@@ -65,7 +66,8 @@ TEST_CASE("the tables of 64 nodes with long names and huge figures fit any scree
       report[table].push_back(row);
   }
   for (const std::size_t lines : {0, 10, 24, 50}) {
-    const std::string text = activity_text(report, "heading", {.order = "wait", .lines = lines});
+    const std::string text =
+        activity_text(decode<reports::ClusterActivity>(report).value(), "heading", {.order = "wait", .lines = lines});
     for (const auto line : std::views::split(text, '\n'))
       CHECK(line.size() <= 80);
     CHECK((lines == 0 || std::cmp_less_equal(std::ranges::count(text, '\n'), lines)));
@@ -73,4 +75,14 @@ TEST_CASE("the tables of 64 nodes with long names and huge figures fit any scree
     CHECK(text.contains("host-name-63 "));
     CHECK(text.contains("host-name-0 ") == (lines == 0));
   }
+}
+
+TEST_CASE("a malformed reply is an error, and a status of release 0.4.0 gains no keys") {
+  const auto malformed = reply_as<reports::Status>(json{{"cluster", {{"slot", "one"}}}});
+  CHECK(malformed.error().describe() ==
+        "the reply of the mount process is invalid: /cluster/slot has the wrong type or range");
+  const json old = reply_as<reports::Status>(json::parse(R"({"waiting": [{"process": 7}]})")).value();
+  for (const char* key : {"missing_sync", "tracks_files", "supervised", "supervisor_missing"})
+    CHECK_FALSE(old.contains(key));
+  CHECK_FALSE(old["waiting"][0].contains("dying"));
 }

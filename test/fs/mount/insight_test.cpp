@@ -22,6 +22,14 @@ json moving_table(const char* path, const json& further) {
   return {{"moving", {row}}};
 }
 
+json joined_activity(const PeerReplies& replies) {
+  return join_activity(replies);
+}
+
+json joined_locks(const json& wanted, const PeerReplies& replies) {
+  return join_locks(decode<std::vector<peers::LockKey>>(wanted).value(), replies);
+}
+
 json flock_key(std::uint32_t slot, std::uint64_t inode) {
   return {{"slot", slot}, {"inode", inode}, {"flock", true}, {"write", true}};
 }
@@ -41,24 +49,27 @@ json held_by(std::uint32_t slot, int pid) {
 TEST_CASE("a file is called only read if every node says so") {
   const PeerReply one = replied(0, moving_table("(inode 3)/table", {{"exclusive_data", 10}}));
   const PeerReply two = replied(1, moving_table("/db/table", {{"exclusive_data", 0}}));
-  const json contended = join_activity({one, two})["contended"][0];
+  const json contended = joined_activity({one, two})["contended"][0];
   CHECK(contended["cause"] == "read-write-open");
   CHECK(contended["advice"] == "It is only read, but opened with O_RDWR on n0: open it with O_RDONLY.");
   CHECK(contended["path"] == "/db/table");
   CHECK(contended["hand_overs_per_s"] == 20);
-  CHECK(join_activity({one, two, hung(2)})["contended"][0]["cause"].get<std::string>().empty());
+  CHECK(joined_activity({one, two, hung(2)})["contended"][0]["cause"].get<std::string>().empty());
   // The file is not among the third node's worst.
-  CHECK(join_activity({one, two, replied(2, {{"changed", {7}}})})["contended"][0]["cause"] == "remote-readers");
+  CHECK(joined_activity({one, two, replied(2, {{"changed", {7}}})})["contended"][0]["cause"] == "remote-readers");
 }
 
-TEST_CASE("replies of any shape are joined without a crash") {
+TEST_CASE("a node whose reply has the wrong shape counts as missing") {
   for (const json& odd :
        {json(), json(7), json("text"), json::array({1, "a", nullptr}), json{{"slot", "x"}, {"lock", 1}}}) {
     json reply;
     for (const char* name : {"load", "processes", "files", "moving", "changed", "absent", "locks", "waiters"})
       reply[name] = json::array({odd, json{{"holders", {odd}}, {"elsewhere", {odd}}, {"process", odd}, {"lock", 1}}});
-    CHECK(join_activity({replied(0, reply), hung(1)})["missing"].back()["node"] == "n1");
-    CHECK_FALSE(join_locks({1, 1}, {replied(0, reply), hung(1)})["waits"].empty());
+    const PeerReplies replies{replied(0, reply), hung(1)};
+    for (const json& report : {joined_activity(replies), joined_locks(json::array(), replies)}) {
+      CHECK(report["missing"][0]["reason"].get<std::string>().starts_with("its reply is invalid: /"));
+      CHECK(report["missing"][1]["node"] == "n1");
+    }
   }
 }
 
@@ -66,7 +77,7 @@ TEST_CASE("a cycle of old waits across nodes is a deadlock, also through a child
   const auto deadlocks = [](int for_ms, std::vector<int> ancestors) {
     const json wanted = {flock_key(0, 2), flock_key(1, 1)};
     const json none = json::object();
-    const json report = join_locks(
+    const json report = joined_locks(
         wanted, {replied(0, {{"waiters", {flock_waiter(0, 2, 11, 5000, std::move(ancestors))}},
                              {"locks", {none, held_by(0, 10)}}}),
                  replied(1, {{"waiters", {flock_waiter(1, 1, 10, for_ms)}}, {"locks", {held_by(1, 10), none}}})});
@@ -82,10 +93,10 @@ TEST_CASE("the master names a holder that does not reply") {
   const json wanted = json::array({flock_key(0, 2)});
   const PeerReply waiter = replied(0, {{"waiters", {flock_waiter(0, 2, 11, 5000)}}, {"locks", {{{"master", 1}}}}});
   const PeerReply master = replied(1, {{"locks", {{{"elsewhere", held_by(2, 99)["holders"]}}}}});
-  CHECK(holder_in_words(join_locks(wanted, {waiter, master, hung(2)})["waits"][0]["holders"][0]) ==
-        "node n2, a process (PID 99), but it hangs");
-  CHECK(join_locks(wanted, {waiter, hung(1)})["waits"][0]["reason"] == "node n1 masters the lock, but it hangs");
-  CHECK(join_locks(wanted, {waiter, hung(2)})["waits"][0]["reason"] ==
+  const json holder = joined_locks(wanted, {waiter, master, hung(2)})["waits"][0]["holders"][0];
+  CHECK(holder_in_words(decode<reports::Holder>(holder).value()) == "node n2, a process (PID 99), but it hangs");
+  CHECK(joined_locks(wanted, {waiter, hung(1)})["waits"][0]["reason"] == "node n1 masters the lock, but it hangs");
+  CHECK(joined_locks(wanted, {waiter, hung(2)})["waits"][0]["reason"] ==
         "the nodes that have replied do not hold it, which leaves n2");
 }
 

@@ -95,18 +95,19 @@ void check_kind_of_device(const std::string& device, bool needs_reservations, Fi
     doctor::check_block_device("/sys", major(status.st_rdev), minor(status.st_rdev), needs_reservations, findings);
 }
 
-void tell_poor_links(const json& node, Findings& findings) {
-  for (const json& link : node.value("poor_links", json::array()))
-    findings.problem("packet size", link.value("trouble", ""), "compare: ip link; ping -M do -s 1472 HOST");
+void tell_poor_links(const std::vector<reports::PoorLink>& links, Findings& findings) {
+  for (const reports::PoorLink& link : links)
+    findings.problem("packet size", link.trouble, "compare: ip link; ping -M do -s 1472 HOST");
 }
 
-void tell_leftovers(const json& status, const std::string& directory, Findings& findings) {
-  if (status.value("program_replaced", false))
+void tell_leftovers(const reports::Status& status, const std::string& directory, Findings& findings) {
+  if (status.program_replaced)
     findings.warn("mount", fmt::format("the program of {} has been replaced since it started", directory),
                   "corral upgrade " + directory);
-  if (const json holders = status.value("dead_descriptors", json::array()); !holders.empty())
+  if (!status.dead_descriptors.empty())
     findings.warn("mount",
-                  "files of these processes give EIO since a fence or crash: " + describe_dead_descriptors(holders),
+                  "files of these processes give EIO since a fence or crash: " +
+                      describe_dead_descriptors(status.dead_descriptors),
                   "restart or reload them");
 }
 
@@ -126,33 +127,32 @@ void check_service_programs(const std::string& directory, Findings& findings) {
 /// What the mount has seen of its links, also in the lives that it has lost. False where it is no node on the device,
 /// or does not tell.
 bool check_mount(const CorralMount& mount, const std::string& device, Findings& findings) {
-  const auto status = mount.ask({{"command", "status"}});
-  const json told = status ? *status : mount.absence(status.error());
-  const bool of_device = mount.device == device || (told.is_object() && told.value("device", "") == device);
-  if (!of_device) return false;
+  const Result<reports::Status> status = mount.status();
+  const std::optional<reports::Absence> absence = status ? std::nullopt : mount.absence(status.error());
+  if (mount.device != device && !(status && status->device == device) && !(absence && absence->device == device))
+    return false;
   const std::string advice = "corral status " + mount.directory;
-  // Other errors may be this program's own: only root can ask a mount.
-  if (!status && (told.is_object() || status.error().code() == ETIMEDOUT))
-    findings.problem("mount", status.error().describe(), advice);
-  if (status && status->value("withdrawn", false))
-    findings.problem(
-        "mount", fmt::format("{} has withdrawn: {}", mount.directory, status->value("withdraw_reason", "")), advice);
-  if (status)
-    for (const std::string& problem : status->value("service_problems", std::vector<std::string>()))
-      findings.problem("services", problem, "corral service list -m " + mount.directory);
-  if (status)
-    for (const std::string& stall : status->value("stalls", std::vector<std::string>()))
-      findings.problem("mount", stall, advice);
+  if (!status) {
+    // Other errors may be this program's own: only root can ask a mount.
+    if (absence || status.error().code() == ETIMEDOUT) findings.problem("mount", status.error().describe(), advice);
+    if (absence) tell_poor_links(absence->poor_links, findings);
+    return absence.has_value();
+  }
+  if (status->withdrawn)
+    findings.problem("mount", fmt::format("{} has withdrawn: {}", mount.directory, status->withdraw_reason), advice);
+  for (const std::string& problem : status->service_problems.value_or(std::vector<std::string>()))
+    findings.problem("services", problem, "corral service list -m " + mount.directory);
+  for (const std::string& stall : status->stalls)
+    findings.problem("mount", stall, advice);
   // The programs may be on the volume, which may hang.
-  if (status && status->contains("service_problems") && status->value("stalls", json::array()).empty())
+  if (status->service_problems && status->stalls.empty())
     bounded("services", kLimit, findings, [&](Findings& inner) {
       check_service_programs(mount.directory, inner);
       return json();
     });
-  if (status) tell_leftovers(*status, mount.directory, findings);
-  const json node = status ? told.value("cluster", json()) : told;
-  if (node.is_object()) tell_poor_links(node, findings);
-  return node.is_object();
+  tell_leftovers(*status, mount.directory, findings);
+  if (status->cluster) tell_poor_links(status->cluster->poor_links, findings);
+  return status->cluster.has_value();
 }
 
 /// A new connection, as check_peers() makes it, works where only long packets are lost: only nodes notice that.
@@ -168,9 +168,8 @@ void check_links(const std::string& device, bool peers_live, Findings& findings)
 void check_sync(const std::string& device, Findings& findings) {
   for (const CorralMount& mount : corral_mounts().value_or(std::vector<CorralMount>())) {
     if (mount.device != device || mount.root != "/") continue;
-    const json status = mount.ask({{"command", "status"}}).value_or(json::object());
-    if (const std::string missing = status.value("missing_sync", ""); !missing.empty())
-      findings.warn("sync", missing, "until then, use fsync(2) or: sync " + mount.directory);
+    const std::string missing = mount.status().value_or(reports::Status()).missing_sync.value_or("");
+    if (!missing.empty()) findings.warn("sync", missing, "until then, use fsync(2) or: sync " + mount.directory);
   }
 }
 

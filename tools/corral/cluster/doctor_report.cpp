@@ -118,7 +118,8 @@ json describe_mounts(const std::string& device) {
       const Result<json> reply = mount.ask({{"command", command}});
       found[command] = reply ? *reply : error_in_json(reply.error());
     }
-    if (mount.device == device || found["status"].value("device", "") == device) mounts.push_back(std::move(found));
+    if (mount.device == device || decode<reports::Status>(found["status"]).value_or(reports::Status()).device == device)
+      mounts.push_back(std::move(found));
   }
   return {{"mounts", std::move(mounts)}};
 }

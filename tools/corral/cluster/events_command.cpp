@@ -5,15 +5,13 @@
 
 #include <fmt/chrono.h>
 #include <fmt/format.h>
-#include <nlohmann/json.hpp>
 
+#include "fs/control/reports/status.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/text_table.h"
 
 namespace corral {
-
-using nlohmann::json;
 
 namespace {
 
@@ -22,11 +20,13 @@ std::string local_time(std::int64_t time_ms) {
                      time_ms % 1000);
 }
 
-void print_events(const json& reply) {
+void print_events(const reports::Events& reply) {
   std::vector<std::vector<std::string>> rows{{"Time", "Event", "About", "Reported by", ""}};
-  for (const json& event : reply.value("events", json::array()))
-    rows.push_back({local_time(event.value("time_ms", std::int64_t{0})), event.value("event", ""),
-                    event.value("node", event.value("service", "")), event.value("by", ""), event.value("detail", "")});
+  for (const nlohmann::json& fields : reply.events) {
+    const auto event = decode<reports::Event>(fields).value_or(reports::Event{.detail = json_line(fields)});
+    rows.push_back({local_time(event.time_ms.value_or(0)), event.event, event.node.value_or(event.service.value_or("")),
+                    event.by, event.detail});
+  }
   fmt::print("{}", text_table(rows));
 }
 
@@ -41,8 +41,8 @@ EventsCommand::EventsCommand(CLI::App& app, int& status) {
 
 int EventsCommand::run() const {
   const auto mount = mount_at_or_only(directory_, "specify one");
-  const Result<json> reply = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
-  return report_answer(reply, json_, print_events);
+  const auto reply = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
+  return report_answer(reply_as<reports::Events>(reply), json_, print_events);
 }
 
 }  // namespace corral

@@ -18,9 +18,8 @@ using nlohmann::json;
 
 namespace {
 
-std::optional<BlockNo> inode_of(const json& resource) {
-  if (resource.value("type", "") != "inode") return std::nullopt;
-  return BlockNo(resource.value("number", std::uint64_t{0}));
+std::optional<BlockNo> inode_of(const reports::Resource& resource) {
+  return resource.type == "inode" && resource.number ? std::optional(BlockNo(*resource.number)) : std::nullopt;
 }
 
 Task<Result<>> find_paths_into(const VolumeReader& volume, std::set<BlockNo> wanted,
@@ -30,18 +29,17 @@ Task<Result<>> find_paths_into(const VolumeReader& volume, std::set<BlockNo> wan
 }
 
 /// Gives the resources of the answer that are inodes their paths.
-Result<> add_paths(const std::string& directory, json& answer) {
+Result<> add_paths(const std::string& directory, reports::Locks& answer) {
   std::set<BlockNo> wanted;
-  for (const json& resource : answer["resources"])
+  for (const reports::Resource& resource : answer.resources)
     if (auto inode = inode_of(resource)) wanted.insert(*inode);
   std::map<BlockNo, std::string> paths;
   TRY_VOID(with_watched_volume(device_behind(directory), [&](Executor&, const VolumeReader& volume) {
     return find_paths_into(volume, std::move(wanted), paths);
   }));
-  for (json& resource : answer["resources"]) {
+  for (reports::Resource& resource : answer.resources) {
     const auto inode = inode_of(resource);
-    if (const auto path = inode ? paths.find(*inode) : paths.end(); path != paths.end())
-      resource["path"] = path->second;
+    if (const auto path = inode ? paths.find(*inode) : paths.end(); path != paths.end()) resource.path = path->second;
   }
   return {};
 }
@@ -49,61 +47,53 @@ Result<> add_paths(const std::string& directory, json& answer) {
 /// What the locks of one answer are shown with.
 class Lines {
  public:
-  explicit Lines(const json& answer) : names_(answer.value("names", json::object())) {}
+  explicit Lines(const reports::Locks& answer) : names_(answer.manager.value_or(reports::LockManager()).names) {}
 
-  std::string resource(const json& resource) const {
-    std::string text = resource.value("resource", "?");
-    if (resource.contains("number"))
-      text = fmt::format("{} {}", resource.value("type", ""), resource.value("number", std::uint64_t{0}));
-    if (resource.contains("path")) text += fmt::format(" {}", escaped(resource["path"].get<std::string>()));
-    text += fmt::format(" ({})", resource.value("lockspace", ""));
-    const auto master = resource.find("master");
-    text += master == resource.end() || master->is_null() ? ", master unknown"
-                                                          : ", master " + node(master->get<std::uint32_t>());
-    for (const json& blocker : resource.value("blocked_by", json::array()))
-      text += ", blocked until the journal of " + node(blocker.get<std::uint32_t>()) + " is replayed";
+  std::string resource(const reports::Resource& resource) const {
+    std::string text = resource.resource;
+    if (resource.number) text = fmt::format("{} {}", resource.type.value_or(""), *resource.number);
+    if (resource.path) text += fmt::format(" {}", escaped(*resource.path));
+    text += fmt::format(" ({}), master {}", resource.lockspace, resource.master ? node(*resource.master) : "unknown");
+    for (const std::uint32_t blocker : resource.blocked_by)
+      text += ", blocked until the journal of " + node(blocker) + " is replayed";
     text += '\n';
-    for (const json& one : resource.value("locks", json::array()))
-      text += lock(one);
-    for (const json& one : resource.value("ranges", json::array()))
-      text += range(one);
+    for (const reports::Lock& one : resource.locks)
+      text += lock(one) + behind(one.waits_for) + '\n';
+    for (const reports::Range& one : resource.ranges)
+      text += range(one) + behind(one.waits_for) + '\n';
     return text;
   }
 
  private:
   std::string node(std::uint32_t slot) const {
-    return names_.value(fmt::format("{}", slot), fmt::format("node {}", slot));
+    const auto name = names_.find(std::to_string(slot));
+    return name != names_.end() ? name->second : fmt::format("node {}", slot);
   }
 
-  std::string seconds(const json& entry) const { return fmt::format("{:.3f} s", entry.value("for_ms", 0.0) / 1000); }
+  static std::string waited(std::int64_t ms) { return fmt::format(", for {:.3f} s", static_cast<double>(ms) / 1000); }
 
-  std::string lock(const json& lock) const {
-    const bool granted = lock.contains("granted") && lock["granted"].is_string();
-    const bool waits = lock.contains("requested") && lock["requested"].is_string();
-    std::string text = fmt::format("    {:<20}", node(lock.value("slot", 0u)));
-    text += granted ? " has " + lock["granted"].get<std::string>() : "";
-    text += waits ? fmt::format("{} wants {}, for {}", granted ? "," : "", lock["requested"].get<std::string>(),
-                                seconds(lock))
-                  : "";
-    const json waits_for = lock.value("waits_for", json::array());
-    for (std::size_t i = 0; i < waits_for.size(); ++i)
-      text += (i == 0 ? ", behind " : ", ") + node(waits_for[i].value("slot", 0u));
-    return text + '\n';
+  std::string behind(const std::vector<reports::LockOwner>& owners) const {
+    std::string text;
+    for (const reports::LockOwner& owner : owners)
+      text += (text.empty() ? ", behind " : ", ") + node(owner.slot);
+    return text;
   }
 
-  std::string range(const json& range) const {
-    std::string text = fmt::format("    {:<20} process {} {} {} lock on bytes {} to {}", node(range.value("slot", 0u)),
-                                   range.value("process", 0u), range.value("waiting", false) ? "wants" : "has",
-                                   range.value("mode", ""), range.value("first", std::uint64_t{0}),
-                                   range.value("last", std::uint64_t{0}));
-    if (range.value("waiting", false)) text += ", for " + seconds(range);
-    const json waits_for = range.value("waits_for", json::array());
-    for (std::size_t i = 0; i < waits_for.size(); ++i)
-      text += (i == 0 ? ", behind " : ", ") + node(waits_for[i].value("slot", 0u));
-    return text + '\n';
+  std::string lock(const reports::Lock& lock) const {
+    std::string text = fmt::format("    {:<20}", node(lock.owner.slot));
+    if (lock.granted) text += " has " + *lock.granted;
+    if (lock.requested)
+      text += fmt::format("{} wants {}{}", lock.granted ? "," : "", *lock.requested, waited(lock.for_ms));
+    return text;
   }
 
-  json names_;
+  std::string range(const reports::Range& range) const {
+    return fmt::format("    {:<20} process {} {} {} lock on bytes {} to {}{}", node(range.owner.slot), range.process,
+                       range.waiting ? "wants" : "has", range.mode, range.first, range.last,
+                       range.waiting ? waited(range.for_ms) : "");
+  }
+
+  std::map<std::string, std::string> names_;
 };
 
 }  // namespace
@@ -119,26 +109,23 @@ LocksCommand::LocksCommand(CLI::App& app, int& status) {
   command->callback([this, &status] { status = run(); });
 }
 
-std::string LocksCommand::text(const json& answer) {
+std::string LocksCommand::text(const reports::Locks& answer) {
   const Lines lines(answer);
   std::string text;
-  const json resources = answer.value("resources", json::array());
-  for (const json& resource : resources)
+  for (const reports::Resource& resource : answer.resources)
     text += lines.resource(resource);
-  if (const auto left_out = answer.value("resources_left_out", std::uint64_t{0}); left_out > 0)
-    text += fmt::format("and {} more\n", left_out);
-  const json glocks = answer.value("glocks_waited_for", json::array());
-  if (!glocks.empty()) text += "Glocks of this mount that are changing state:\n";
-  for (const json& glock : glocks)
-    text += "    " + glock.get<std::string>() + '\n';
-  if (const auto waiting = answer.value("waiting_requests", std::uint64_t{0}); waiting != 0)
+  if (answer.manager && answer.manager->resources_left_out > 0)
+    text += fmt::format("and {} more\n", answer.manager->resources_left_out);
+  if (!answer.glocks_waited_for.empty()) text += "Glocks of this mount that are changing state:\n";
+  for (const std::string& glock : answer.glocks_waited_for)
+    text += "    " + glock + '\n';
+  if (const auto waiting = answer.waiting_requests; waiting != 0)
     text += fmt::format("{} of this node {} for locks. corral locks --cluster names the holders.\n",
                         counted(waiting, "request", "requests"), waiting == 1 ? "waits" : "wait");
-  const json contended = answer.value("contended", json::array());
-  if (!contended.empty()) text += "Moving between nodes; corral top --cluster names the processes:\n";
-  for (const json& one : contended)
-    text += fmt::format("    {}, {:.0f} times a second\n", escaped(contended_in_words(one)),
-                        one.value("hand_overs_per_s", 0.0));
+  if (!answer.contended.empty()) text += "Moving between nodes; corral top --cluster names the processes:\n";
+  for (const reports::Contended& one : answer.contended)
+    text += fmt::format("    {}, {:.0f} times a second\n", escaped(contended_in_words(one.moving)),
+                        one.moving.hand_overs_per_s);
   if (text.empty()) text = "This node sees no contended locks.\n";
   return text;
 }
@@ -147,8 +134,9 @@ int LocksCommand::run() const {
   auto mount = mount_at(directory_);
   if (cluster_)
     return report_answer(mount ? ask_lock_waits(*mount) : std::unexpected(mount.error()), json_,
-                         [](const json& report) { fmt::print("{}", lock_waits_text(report)); });
-  auto answer = mount ? mount->ask({{"command", "locks"}, {"all", all_}}) : std::unexpected(mount.error());
+                         [](const reports::ClusterLocks& report) { fmt::print("{}", lock_waits_text(report)); });
+  auto answer = reply_as<reports::Locks>(mount ? mount->ask({{"command", "locks"}, {"all", all_}})
+                                               : std::unexpected(mount.error()));
   if (!answer) {
     fmt::print(stderr, "corral: {}\n", answer.error().describe());
     return kFailed;
@@ -156,7 +144,7 @@ int LocksCommand::run() const {
   if (const Result<> found = paths_ ? add_paths(directory_, *answer) : Result<>{}; !found)
     fmt::print(stderr, "corral: cannot resolve paths: {}\n", found.error().describe());
   if (json_) {
-    fmt::print("{}\n", answer->dump(2, ' ', false, json::error_handler_t::replace));
+    fmt::print("{}\n", json(*answer).dump(2, ' ', false, json::error_handler_t::replace));
   } else {
     fmt::print("{}", text(*answer));
   }

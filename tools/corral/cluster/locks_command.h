@@ -4,7 +4,8 @@
 #include <string>
 
 #include <CLI/CLI.hpp>
-#include <nlohmann/json.hpp>
+
+#include "fs/control/reports/locks.h"
 
 namespace corral {
 
@@ -15,8 +16,7 @@ class LocksCommand {
   LocksCommand(const LocksCommand&) = delete;
   LocksCommand& operator=(const LocksCommand&) = delete;
 
-  /// An answer of the mount (fs/mount/console/mount_report.h) as people read it.
-  static std::string text(const nlohmann::json& answer);
+  static std::string text(const reports::Locks& answer);
 
  private:
   int run() const;

@@ -2,8 +2,6 @@
 
 #include <algorithm>
 
-#include <nlohmann/json.hpp>
-
 #include "base/quoted.h"
 #include "journal/offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
@@ -13,87 +11,79 @@
 
 namespace corral {
 
-using nlohmann::json;
+using reports::Losses;
+using reports::LostFile;
 
 namespace {
 
-BlockNo block_in(const json& file, const char* key) {
-  return BlockNo(file.value(key, std::uint64_t{0}));
-}
-
-Result<json> ask_for_lost_files(const CorralMount& mount) {
-  json request{{"command", "lost"}};
-  json all = json::array();
-  for (;;) {
-    TRY(json reply, mount.ask(request));
-    json& list = reply["list"];
-    if (list.empty()) {
-      list = std::move(all);
+Result<Losses> ask_for_lost_files(const CorralMount& mount) {
+  std::vector<LostFile> all;
+  for (reports::LossRequest request;; request.after = {all.back().inode, all.back().generation}) {
+    TRY(Losses reply, reply_as<Losses>(mount.ask(request)));
+    if (!reply.list || reply.list->empty()) {
+      reply.list = std::move(all);
       return reply;
     }
-    request["after"] = json::array({list.back()["inode"], list.back()["generation"]});
-    all.insert(all.end(), list.begin(), list.end());
+    all.insert(all.end(), reply.list->begin(), reply.list->end());
   }
 }
 
 /// A file that no longer exists gets the path under which it was created, whose directories may be gone too.
-void add_former_paths(json& list, const std::map<BlockNo, std::string>& existing) {
-  std::map<BlockNo, const json*> gone;
-  for (const json& file : list)
-    if (file["exists"] == false && block_in(file, "directory").value != 0) gone[block_in(file, "inode")] = &file;
-  for (json& file : list) {
-    if (file["exists"] == true || block_in(file, "directory").value == 0) continue;
-    std::string path = "/" + file.value("name", "");
-    BlockNo directory = block_in(file, "directory");
+void add_former_paths(std::vector<LostFile>& list, const std::map<BlockNo, std::string>& existing) {
+  std::map<BlockNo, const LostFile*> gone;
+  for (const LostFile& file : list)
+    if (file.exists == false && file.directory != 0) gone[BlockNo(file.inode)] = &file;
+  for (LostFile& file : list) {
+    if (file.exists == true || file.directory == 0) continue;
+    std::string path = "/" + file.name;
+    BlockNo directory = BlockNo(file.directory);
     // The records of several losses may form a cycle.
     for (std::set<BlockNo> passed; gone.contains(directory) && passed.insert(directory).second;) {
-      path.insert(0, "/" + gone[directory]->value("name", ""));
-      directory = block_in(*gone[directory], "directory");
+      path.insert(0, "/" + gone[directory]->name);
+      directory = BlockNo(gone[directory]->directory);
     }
     if (const auto top = existing.find(directory); top != existing.end())
-      file["path"] = (top->second == "/" ? "" : top->second) + path;
+      file.path = (top->second == "/" ? "" : top->second) + path;
   }
 }
 
 /// Otherwise a file that is missing on the disk may still be in the node's memory, or in a journal that awaits its
 /// replay. A mount of release 0.4.0 lacks the command, and lists no file that is newer than its rejoin.
 bool has_committed(const CorralMount& mount) {
-  const Result<json> committed = mount.ask({{"command", "commit"}});
+  const auto committed = mount.ask({{"command", "commit"}});
   if (committed || committed.error().code() != EINVAL) return committed.has_value();
-  const Result<json> status = mount.ask({{"command", "status"}});
-  return status && !status->value("withdrawn", false);
+  const Result<reports::Status> status = mount.status();
+  return status && !status->withdrawn;
 }
 
-Task<Result<>> add_lost_paths(const VolumeReader& volume, json& list, bool is_replayed) {
+Task<Result<>> add_lost_paths(const VolumeReader& volume, std::vector<LostFile>& list, bool is_replayed) {
   std::set<BlockNo> wanted;
-  for (const json& file : list)
-    wanted.insert({block_in(file, "inode"), block_in(file, "directory")});
+  for (const LostFile& file : list)
+    wanted.insert({BlockNo(file.inode), BlockNo(file.directory)});
   wanted.erase(BlockNo(0));
   std::map<BlockNo, std::uint64_t> generations;
   CO_TRY(auto paths, co_await find_paths(volume, std::move(wanted), &generations));
   for (auto& [inode, path] : paths)
     if (!is_utf8(path)) path = escaped(path);
-  for (json& file : list) {
-    const BlockNo inode = block_in(file, "inode");
-    const bool exists = paths.contains(inode) && file["generation"] == generations[inode];
-    if (exists || is_replayed) file["exists"] = exists;
-    if (exists) file["path"] = paths[inode];
+  for (LostFile& file : list) {
+    const BlockNo inode = BlockNo(file.inode);
+    const bool exists = paths.contains(inode) && file.generation == generations[inode];
+    if (exists || is_replayed) file.exists = exists;
+    if (exists) file.path = paths[inode];
   }
   if (is_replayed) add_former_paths(list, paths);
   co_return Result<>{};
 }
 
-void print_lost_files(const json& reply) {
+void print_lost_files(const Losses& reply) {
   std::vector<std::vector<std::string>> rows{{"Inode", "State", "Path"}};
-  for (const json& file : reply["list"]) {
-    const char* report = file.value("reported", false) ? "reported" : "unreported";
-    rows.push_back({std::to_string(block_in(file, "inode").value), file.value("exists", true) ? report : "gone",
-                    file.value("path", "-")});
+  for (const LostFile& file : *reply.list) {
+    const char* report = file.reported ? "reported" : "unreported";
+    rows.push_back({std::to_string(file.inode), file.exists.value_or(true) ? report : "gone", file.path.value_or("-")});
   }
   std::ranges::sort(rows.begin() + 1, rows.end(), [](const auto& a, const auto& b) { return a[2] < b[2]; });
-  const bool overflowed = reply.value("overflowed", false);
-  fmt::print("{}", rows.size() > 1 || overflowed ? text_table(rows) : "No file has lost changes on this host.\n");
-  if (overflowed) fmt::print("The record has overflowed, so any other file may have lost changes too.\n");
+  fmt::print("{}", rows.size() > 1 || reply.overflowed ? text_table(rows) : "No file has lost changes on this host.\n");
+  if (reply.overflowed) fmt::print("The record has overflowed, so any other file may have lost changes too.\n");
   fmt::print("Earlier losses are unknown: the record ends with a reboot or a power failure.\n");
 }
 
@@ -112,15 +102,15 @@ int LostCommand::run() const {
   const auto mount = mount_at_or_only(directory_, "specify one");
   if (!mount) return report_answer(std::unexpected(mount.error()), json_, {});
   if (clears_)
-    return report_answer(mount->ask({{"command", "lost"}, {"clear", true}}), json_, [](const json& reply) {
-      fmt::print("Cleared the record of lost changes. Files in it: {}\n", reply.value("files", 0));
-    });
-  Result<json> reply = ask_for_lost_files(*mount);
-  if (reply && !without_paths_ && !(*reply)["list"].empty()) {
+    return report_answer(
+        reply_as<Losses>(mount->ask(reports::LossRequest{.clear = true})), json_,
+        [](const Losses& reply) { fmt::print("Cleared the record of lost changes. Files in it: {}\n", reply.files); });
+  Result<Losses> reply = ask_for_lost_files(*mount);
+  if (reply && !without_paths_ && !reply->list->empty()) {
     const bool is_replayed = has_committed(*mount);
     const Result<> found = with_watched_volume(
         device_behind(mount->directory),
-        [&](Executor&, const VolumeReader& volume) { return add_lost_paths(volume, (*reply)["list"], is_replayed); });
+        [&](Executor&, const VolumeReader& volume) { return add_lost_paths(volume, *reply->list, is_replayed); });
     if (!found) reply = std::unexpected(found.error().within("cannot find the paths (try --no-paths)"));
   }
   return report_answer(reply, json_, print_lost_files);

@@ -5,7 +5,6 @@
 namespace corral {
 
 namespace {
-using nlohmann::json;
 using reports::ServiceRequest;
 using reports::StoredServices;
 constexpr Duration kAskAgain = std::chrono::milliseconds(50);
@@ -65,8 +64,8 @@ Result<Services> ServiceClient::definitions() const {
 
 /// Definitions are stored on the volume, so a change waits like any other write.
 void ServiceClient::tell_of_freeze() const {
-  const Result<json> status = mount_.ask({{"command", "status"}});
-  if (status && status->value("frozen", json()).is_object())
+  const Result<reports::Status> status = mount_.status();
+  if (status && status->frozen)
     fmt::print(stderr, "corral: the volume is frozen; this change waits for corral thaw {}\n", mount_.directory);
 }
 

@@ -27,12 +27,6 @@ namespace corral {
 
 namespace {
 
-std::optional<Member> member_of(const nlohmann::json& mount) {
-  const auto found = mount.find("cluster");
-  if (found == mount.end() || !found->is_object() || !found->contains("slot")) return std::nullopt;
-  return Member{NodeId(found->value("slot", 0u)), Incarnation(found->value("incarnation", std::uint64_t{0}))};
-}
-
 /// What the mounts of this host say of themselves; with `only` no other one than that, for another may hang.
 /// Returns the problems of services that each reports.
 std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, const std::optional<CorralMount>& asked,
@@ -43,26 +37,28 @@ std::map<Member, std::vector<std::string>> ask_mounts(StatusReport& report, cons
     const bool own = asked && mount.directory == asked->directory && mount.device_major == asked->device_major &&
                      mount.device_minor == asked->device_minor;
     if (only && !own) continue;
-    auto answer = mount.ask({{"command", "status"}});
+    auto answer = mount.status();
     if (own && !answer) {
       report.mount_error = answer.error().describe();
       if (answer.error().code() == ETIMEDOUT)
         report.hung_pid = find_mount_process(control_socket_path(mount.device_major, mount.device_minor));
       report.absence = mount.absence(answer.error());
-      if (report.absence.is_object()) report.device = report.absence.value("device", report.device);
+      if (report.absence) report.device = report.absence->device;
     }
     if (!answer) continue;
-    const std::optional<Member> member = member_of(*answer);
-    if (member) report.local.push_back(*member);
-    if (member) report.local_stalls[*member] = answer->value("stalls", std::vector<std::string>());
-    if (member) problems[*member] = answer->value("service_problems", std::vector<std::string>());
+    if (answer->cluster) {
+      const Member member{NodeId(answer->cluster->slot), Incarnation(answer->cluster->incarnation)};
+      report.local.push_back(member);
+      report.local_stalls[member] = answer->stalls;
+      problems[member] = answer->service_problems.value_or(std::vector<std::string>());
+      if (own) report.service_problems = problems[member];
+      if (own) report.own = member;
+    }
     if (!own) continue;
-    if (member) report.service_problems = problems[*member];
-    report.own = member;
-    report.damage = answer->value("damage", nlohmann::json());
-    report.device = answer->value("device", report.device);
+    report.damage = answer->damage;
+    report.device = answer->device;
     report.mount = *std::move(answer);
-    add_holders_of_waiting(mount, report.mount);
+    add_holders_of_waiting(mount, *report.mount);
   }
   return problems;
 }
@@ -92,13 +88,13 @@ Task<Result<>> look_at_volume(Executor& executor, Device& device, StatusReport& 
   CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
   report.lock_table = volume.superblock().lock_table;
   report.lock_protocol = volume.superblock().lock_protocol;
-  if (report.damage.is_null()) report.damage = summarize_damage(co_await read_recorded_damage(volume));
+  if (!report.damage) report.damage = summarize_damage(co_await read_recorded_damage(volume));
   auto area = co_await cluster::ClusterArea::find(volume);
   if (!area && area.error().code() != ENOENT) co_return std::unexpected(area.error());
   if (area) {
     cluster::Observer observer(executor, *area);
     CO_TRY(report.cluster, co_await observer.look());
-  } else if (report.mount.is_object()) {
+  } else if (report.mount) {
     co_return Result<>{};  // its journal is in use
   }
   co_return co_await look_at_journals(executor, volume, report);

@@ -190,10 +190,7 @@ std::string_view name_of(JournalState state) {
 }
 
 bool StatusReport::mount_is_well() const {
-  if (!mount.is_object() || mount.value("withdrawn", true)) return false;
-  const auto member = mount.find("cluster");
-  return member == mount.end() || member->is_null() ||
-         (member->value("member", false) && member->value("serving", false));
+  return mount && !mount->withdrawn && (!mount->cluster || (mount->cluster->member && mount->cluster->serving));
 }
 
 std::vector<std::string> StatusReport::stalls() const {
@@ -215,7 +212,7 @@ int StatusReport::exit_code() const {
   if ((!cluster || (cluster->any_node_alive() && cluster->votes.quorate())) && !stalls().empty())
     return status_exit::kStalled;
   const int of_services = service_problems.empty() ? status_exit::kWell : status_exit::kServices;
-  const int when_serving = damage.is_object() && damage.value("count", 0) != 0 ? status_exit::kDamaged : of_services;
+  const int when_serving = damage && damage->count != 0 ? status_exit::kDamaged : of_services;
   if (!cluster) return by_mount ? when_serving : status_exit::kNoneAlive;
   if (!cluster->any_node_alive()) return status_exit::kNoneAlive;
   return cluster->votes.quorate() ? when_serving : status_exit::kNotQuorate;
@@ -231,7 +228,7 @@ json StatusReport::to_json() const {
                  {"cluster", cluster ? corral::to_json(*cluster, local) : json()},
                  {"journals", std::move(states)},
                  {"stalls", stalls()},
-                 {"damage", damage},
+                 {"damage", damage ? json(*damage) : json()},
                  {"service_problems", service_problems},
                  {"exit_code", exit_code()}};
   if (cluster) report["cluster"]["network_warnings"] = network_warnings(*cluster);
@@ -239,10 +236,10 @@ json StatusReport::to_json() const {
   if (directory.empty()) return report;
   report["directory"] = directory;
   report["own_slot"] = own ? json(own->node.value) : json();
-  report["mount"] = mount;
+  report["mount"] = mount ? json(*mount) : json();
   if (!mount_error.empty()) report["mount_error"] = mount_error;
   if (hung_pid) report["hung_pid"] = *hung_pid;
-  if (absence.is_object()) report["absence"] = absence;
+  if (absence) report["absence"] = *absence;
   return report;
 }
 
@@ -273,153 +270,133 @@ std::string describe_cluster(const cluster::Observation& seen) {
   return text;
 }
 
-std::string describe_freeze(const json& frozen) {
-  const auto node = frozen.find("node");
-  const auto slot = frozen.find("slot");
+std::string describe_freeze(const reports::Freeze& frozen) {
   std::string freezer = "another node";
-  if (frozen.value("here", false)) {
+  if (frozen.here) {
     freezer = "this mount";
-  } else if (node != frozen.end() && node->is_string()) {
-    freezer = fmt::format("node {}", node->get<std::string>());
-  } else if (slot != frozen.end() && slot->is_number()) {
-    freezer = fmt::format("the node in slot {}", slot->get<std::uint32_t>());
+  } else if (frozen.node) {
+    freezer = fmt::format("node {}", *frozen.node);
+  } else if (frozen.slot) {
+    freezer = fmt::format("the node in slot {}", *frozen.slot);
   }
-  const auto since = static_cast<std::time_t>(frozen.value("since", std::int64_t{0}));
-  std::string until;
-  if (const auto end = frozen.find("until"); end != frozen.end() && end->is_number())
-    until = fmt::format(", or until {:%H:%M:%S}", fmt::localtime(static_cast<std::time_t>(end->get<std::int64_t>())));
+  const std::string until = frozen.until ? fmt::format(", or until {:%H:%M:%S}", fmt::localtime(*frozen.until)) : "";
   return fmt::format("by {}, since {:%Y-%m-%d %H:%M:%S}: writes block until corral thaw{}", freezer,
-                     fmt::localtime(since), until);
+                     fmt::localtime(frozen.since), until);
 }
 
-std::string describe_holders_of(const json& waiting) {
-  const json holders = waiting.value("holders", json::array());
-  if (holders.empty()) return {};
-  const std::string path = waiting.value("path", "");
-  const std::size_t more = holders.size() - 1 + waiting.value("more_holders", std::size_t{0});
-  return fmt::format("; {} is held by {}{}{}", path.empty() ? "the lock" : "the lock on " + path,
-                     holder_in_words(holders.front()), more != 0 ? fmt::format(", and {} more", more) : "",
-                     waiting.value("deadlock", false) ? "; this is a deadlock between nodes" : "");
+std::string describe_holders_of(const reports::AwaitedLock& lock) {
+  if (lock.holders.empty()) return {};
+  const std::size_t more = lock.holders.size() - 1 + lock.more_holders;
+  return fmt::format("; {} is held by {}{}{}", lock.path.empty() ? "the lock" : "the lock on " + lock.path,
+                     holder_in_words(lock.holders.front()), more != 0 ? fmt::format(", and {} more", more) : "",
+                     lock.deadlock ? "; this is a deadlock between nodes" : "");
 }
 
 /// What the mount has learned about the volume's space and the other nodes.
-std::string describe_insight(const json& mount) {
+std::string describe_insight(const reports::Status& mount) {
   std::string text;
-  const std::string directory = mount.value("directory", "");
-  if (const json space = mount.value("space", json::object()); space.contains("size_bytes")) {
-    const auto size = space.value("size_bytes", std::uint64_t{0});
-    const auto free = space.value("free_bytes", std::uint64_t{0});
-    text += line("Space", fmt::format("{} free of {}", describe_bytes(free), describe_bytes(size)));
-    if (space.value("low", false))
-      text += line("Warning", fmt::format("the volume is nearly full; see corral df --deleted {}", directory));
+  if (mount.space) {
+    text += line("Space", fmt::format("{} free of {}", describe_bytes(mount.space->free_bytes),
+                                      describe_bytes(mount.space->size_bytes)));
+    if (mount.space->low)
+      text += line("Warning", fmt::format("the volume is nearly full; see corral df --deleted {}", mount.directory));
   }
-  for (const json& one : mount.value("contended", json::array()))
-    if (one.value("sustained", false))
+  for (const reports::Contended& one : mount.contended)
+    if (one.sustained)
       text += line("Contention", fmt::format("{} keeps moving between nodes; see corral top --cluster {}",
-                                             contended_in_words(one), directory));
-  for (const json& one : mount.value("absent", json::array()))
-    if (const std::string reason = one.value("reason", ""); !reason.empty())
-      text += line("Not rejoined", fmt::format("node {}: {}", one.value("node", ""), reason));
+                                             contended_in_words(one.moving), mount.directory));
+  for (const reports::MissingNode& one : mount.absent)
+    if (!one.reason.empty()) text += line("Not rejoined", fmt::format("node {}: {}", one.node, one.reason));
   return text;
 }
 
-std::string describe_waits(const json& mount) {
+std::string describe_waits(const reports::Status& mount) {
   std::string text;
-  for (const json& one : mount.value("waiting", json::array()))
-    text += line("Waiting", fmt::format("process {} ({}) for {} s{}{}", one.value("process", 0u), one.value("name", ""),
-                                        one.value("for_ms", std::int64_t{0}) / 1000, describe_awaited(one),
-                                        describe_holders_of(one)));
-  if (const auto more = mount.value("waiting_left_out", 0u); more > 0)
-    text += line("Waiting", fmt::format("{} more {}", more, more == 1 ? "process" : "processes"));
-  if (!text.empty()) text += line("See also", fmt::format("corral locks --cluster {}", mount.value("directory", "")));
+  for (const reports::WaitingProcess& one : mount.waiting)
+    text += line("Waiting", fmt::format("process {} ({}) for {} s{}{}", one.process, one.name, one.for_ms / 1000,
+                                        describe_awaited(one), one.awaited ? describe_holders_of(*one.awaited) : ""));
+  if (mount.waiting_left_out > 0)
+    text += line("Waiting", counted(mount.waiting_left_out, "more process", "more processes"));
+  if (!text.empty()) text += line("See also", fmt::format("corral locks --cluster {}", mount.directory));
   return text;
 }
 
-std::string describe_service(const json& one) {
-  const std::string node = one.value("node", "");
-  const std::string trouble = one.value("trouble", "");
-  const auto standby =
-      one.value("enabled", false) ? one.value("standby", std::vector<std::string>()) : std::vector<std::string>();
-  return fmt::format("{}: {}{}{}{}{}{}", one.value("name", ""), one.value("state", ""), node.empty() ? "" : " on ",
-                     node, standby.empty() ? "" : "; standby: ", fmt::join(standby, ", "),
-                     trouble.empty() ? "" : "; here: " + trouble);
+std::string describe_service(const reports::ServiceStatus& one) {
+  const std::string& node = one.shared.node;
+  const auto standby = one.enabled ? one.shared.standby : std::vector<std::string>();
+  return fmt::format("{}: {}{}{}{}{}{}", one.name, one.shared.state, node.empty() ? "" : " on ", node,
+                     standby.empty() ? "" : "; standby: ", fmt::join(standby, ", "),
+                     one.trouble.empty() ? "" : "; here: " + one.trouble);
 }
 
-std::string describe_poor_links(const json& node) {
+std::string describe_poor_links(const std::vector<reports::PoorLink>& links) {
   std::string text;
-  for (const json& one : node.value("poor_links", json::array()))
-    text += line("Poor link", one.value("trouble", ""));
+  for (const reports::PoorLink& one : links)
+    text += line("Poor link", one.trouble);
   return text;
 }
 
-std::string describe_paths(const json& mount) {
+std::string describe_paths(const reports::Status& mount) {
   std::string text;
   std::map<std::string, int> usable;
-  for (const json& path : mount.value("paths", json::array())) {
-    const std::string failure = path.value("failure", "");
-    const bool up = path.value("up", false);
-    usable[path.value("device", "")] += up ? 1 : 0;
-    const char* trouble = failure.empty() ? "not registered" : "down";
-    text += line("Path", fmt::format("{} of {}: {} ({})", path.value("path", ""), path.value("device", ""),
-                                     up ? "up" : trouble, failure.empty() ? path.value("state", "") : failure));
+  for (const reports::DiskPath& path : mount.paths) {
+    usable[path.device] += path.up ? 1 : 0;
+    const char* trouble = path.failure.empty() ? "not registered" : "down";
+    text += line("Path", fmt::format("{} of {}: {} ({})", path.path, path.device, path.up ? "up" : trouble,
+                                     path.failure.empty() ? path.state : path.failure));
   }
   for (const auto& [device, paths] : usable)
     if (paths < 2) text += line("Warning", fmt::format("{} has no redundancy; usable paths: {}", device, paths));
   return text;
 }
 
-std::string describe_mount(const json& mount, const std::optional<cluster::Observation>& seen) {
+std::string describe_mount(const reports::Status& mount, const std::optional<cluster::Observation>& seen) {
   const auto node_in = [&seen](std::uint32_t slot) {
-    const ObservedNode* node = seen ? seen->find(NodeId(slot)) : nullptr;
-    return node != nullptr ? fmt::format("{} (slot {})", node->slot.name, slot) : fmt::format("{}", slot);
+    const ObservedNode* found = seen ? seen->find(NodeId(slot)) : nullptr;
+    return found != nullptr ? fmt::format("{} (slot {})", found->slot.name, slot) : fmt::format("{}", slot);
   };
-  std::string text = line("Mount process", fmt::format("{}", mount.value("pid", 0)));
-  if (const std::string options = mount.value("options", ""); !options.empty()) text += line("Options", options);
-  if (mount.value("program_replaced", false))
+  std::string text = line("Mount process", fmt::format("{}", mount.pid));
+  if (!mount.options.empty()) text += line("Options", mount.options);
+  if (mount.program_replaced)
     text += line("Warning", "the mount's program has been replaced since it started; corral upgrade runs the new one");
-  if (const std::string missing = mount.value("supervisor_missing", ""); !missing.empty())
+  if (const std::string missing = mount.supervisor_missing.value_or(""); !missing.empty())
     text += line("Supervisor", "none, so a crash ends the mount and kills no jobs: " + missing);
-  if (const std::string missing = mount.value("missing_sync", ""); !missing.empty()) text += line("Warning", missing);
-  if (!mount.value("tracks_files", true))
+  if (const std::string missing = mount.missing_sync.value_or(""); !missing.empty()) text += line("Warning", missing);
+  if (!mount.tracks_files.value_or(true))
     text += line("Mappings",
                  "a mapping can get SIGBUS in bytes that a running write is adding; to prevent that, mount as root and "
                  "without writeback_cache, and mount again after an upgrade from 0.4.0");
-  if (const json holders = mount.value("dead_descriptors", json::array()); !holders.empty())
-    text += line("Dead descriptors", describe_dead_descriptors(holders) + " get EIO until they reopen their files");
-  if (mount.value("withdrawn", false)) text += line("Withdrawn", mount.value("withdraw_reason", ""));
-  if (const json lost = mount.value("lost_changes", json::object());
-      lost.value("files", 0) != 0 || lost.value("overflowed", false))
-    text +=
-        line("Lost changes", fmt::format("{}{} file(s) may have lost changes; see corral lost",
-                                         lost.value("overflowed", false) ? "more than " : "", lost.value("files", 0)));
-  if (const auto dropped = mount.value("log_lines_dropped", std::uint64_t{0}); dropped != 0)
+  if (!mount.dead_descriptors.empty())
+    text += line("Dead descriptors",
+                 describe_dead_descriptors(mount.dead_descriptors) + " get EIO until they reopen their files");
+  if (mount.withdrawn) text += line("Withdrawn", mount.withdraw_reason);
+  if (const reports::Losses& lost = mount.lost_changes; lost.files != 0 || lost.overflowed)
+    text += line("Lost changes", fmt::format("{}{} file(s) may have lost changes; see corral lost",
+                                             lost.overflowed ? "more than " : "", lost.files));
+  if (const auto dropped = mount.log_lines_dropped; dropped != 0)
     text += line("Log", fmt::format("{} dropped, because the log was not being read",
                                     counted(dropped, "line was", "lines were")));
   text += describe_paths(mount);
   text += describe_insight(mount);
-  if (const auto frozen = mount.find("frozen"); frozen != mount.end() && frozen->is_object())
-    text += line("Frozen", describe_freeze(*frozen));
+  if (mount.frozen) text += line("Frozen", describe_freeze(*mount.frozen));
   text += describe_waits(mount);
-  for (const json& one : mount.value("services", json::array()))
+  for (const reports::ServiceStatus& one : mount.services.value_or(std::vector<reports::ServiceStatus>()))
     text += line("Service", describe_service(one));
-  const auto member = mount.find("cluster");
-  if (member == mount.end() || !member->is_object()) return text;
-  const std::string ended = member->value("ended", "");
-  if (!ended.empty()) text += line("Membership", "ended: " + ended);
-  if (member->value("member", false))
-    text += line("Lease", member->value("serving", false) ? "held" : "expired: requests are blocked");
-  if (const auto beat = member->find("heartbeat"); beat != member->end())
-    text += line("Own heartbeat", fmt::format("{:.0f} ms, at worst {:.0f} ms", 1000 * beat->value("seconds", 0.0),
-                                              1000 * beat->value("worst_seconds", 0.0)));
-  text += line("Lock manager", member->value("lock_manager", "-"));
-  const auto not_fenced = member->find("not_fenced");
-  if (not_fenced != member->end())
-    for (const json& one : *not_fenced)
-      text += line("Cannot fence", fmt::format("node {}: {}", node_in(one.value("slot", 0u)), one.value("reason", "")));
-  text += describe_poor_links(*member);
-  std::vector<std::string> recovering;
-  for (const json& slot : member->value("not_recovered", json::array()))
-    recovering.push_back(node_in(slot.get<std::uint32_t>()));
+  if (!mount.cluster) return text;
+  const reports::Node& node = *mount.cluster;
+  if (!node.ended.empty()) text += line("Membership", "ended: " + node.ended);
+  if (node.member) text += line("Lease", node.serving ? "held" : "expired: requests are blocked");
+  if (node.membership)
+    text +=
+        line("Own heartbeat", fmt::format("{:.0f} ms, at worst {:.0f} ms", 1000 * node.membership->heartbeat.seconds,
+                                          1000 * node.membership->heartbeat.worst_seconds));
+  text += line("Lock manager", node.lock_manager);
+  if (node.membership)
+    for (const reports::NotFenced& one : node.membership->not_fenced)
+      text += line("Cannot fence", fmt::format("node {}: {}", node_in(one.slot), one.reason));
+  text += describe_poor_links(node.poor_links);
+  std::vector<std::string> recovering(node.not_recovered.size());
+  std::ranges::transform(node.not_recovered, recovering.begin(), node_in);
   if (!recovering.empty()) text += line("In recovery", fmt::format("nodes {}", fmt::join(recovering, ", ")));
   return text;
 }
@@ -449,14 +426,14 @@ std::string StatusReport::text() const {
   text += line("Device", directory.empty() ? device : fmt::format("{} on {}", device, directory));
   for (const std::string& stall : stalls())
     text += line("Stalled", stall);
-  if (mount.is_object()) text += describe_mount(mount, cluster);
-  const int pid = absence.is_object() ? absence.value("pid", 0) : hung_pid.value_or(0);
+  if (mount) text += describe_mount(*mount, cluster);
+  const int pid = absence ? absence->pid : hung_pid.value_or(0);
   if (!mount_error.empty())
     text += line("Mount process", pid != 0 ? fmt::format("{} ({})", pid, mount_error) : mount_error);
-  if (absence.is_object()) text += describe_poor_links(absence);
+  if (absence) text += describe_poor_links(absence->poor_links);
   for (const std::string& problem : service_problems)
     text += line("Failover", problem);
-  const std::vector<DamageText> damages = describe_damage(damage, directory, mount_root);
+  const std::vector<DamageText> damages = describe_damage(damage.value_or(reports::Damage()), directory, mount_root);
   for (std::size_t i = 0; i < damages.size(); ++i) {
     text += line(damages[i].fails_calls ? "Damage" : "Left for fsck", damages[i].found);
     if (i + 1 == damages.size() || damages[i + 1].advice != damages[i].advice)

@@ -8,9 +8,8 @@
 #include <string_view>
 #include <vector>
 
-#include <nlohmann/json.hpp>
-
 #include "dlm/cluster/area/observation.h"
+#include "fs/control/reports/status.h"
 
 namespace corral {
 
@@ -49,13 +48,13 @@ struct StatusReport {
   std::vector<Member> local;
   std::optional<Member> own;
   /// The mount's own word (fs/mount/console/mount_report.h), or why there is none.
-  nlohmann::json mount;
+  std::optional<reports::Status> mount;
   std::string mount_error;
   std::optional<int> hung_pid;  ///< of a mount process that does not respond
   /// Why services do not run or could not fail over, as a mount of this volume on this host says.
   std::vector<std::string> service_problems;
-  nlohmann::json damage;   ///< summarize_damage(), from the mount or else from the disk
-  nlohmann::json absence;  ///< CorralMount::absence()
+  Nullable<reports::Damage> damage;  ///< from the mount or else from the disk
+  std::optional<reports::Absence> absence;
   /// The "stalls" of each mount of this host.
   std::map<Member, std::vector<std::string>> local_stalls;
 

@@ -15,41 +15,25 @@
 namespace corral {
 
 using nlohmann::json;
+using reports::Counters;
 
 namespace {
 
-/// Of one counter between two answers.
-class Rates {
- public:
-  Rates(const json& before, const json& after) : before_(before), after_(after) {
-    const double us = number(after, "/time_us") - number(before, "/time_us");
-    seconds_ = std::max(us, 1.0) / 1e6;
-  }
+Result<Counters> counters_of(const CorralMount& mount) {
+  return reply_as<Counters>(mount.ask({{"command", "counters"}}));
+}
 
-  static double number(const json& in, const std::string& path) {
-    const json::json_pointer pointer(path);
-    return in.contains(pointer) && in[pointer].is_number() ? in[pointer].get<double>() : 0;
-  }
-  double now(const std::string& path) const { return number(after_, path); }
-  double change(const std::string& path) const { return number(after_, path) - number(before_, path); }
-  double rate(const std::string& path) const { return change(path) / seconds_; }
-
- private:
-  const json& before_;
-  const json& after_;
-  double seconds_ = 1;
-};
+/// Negative if the counter has begun again, as after a rejoin.
+double increase(auto before, auto after) {
+  return static_cast<double>(after) - static_cast<double>(before);
+}
 
 /// Upper end of the bucket in which that part of the requests between the answers lies.
-double percentile_us(const json& before, const json& after, double part) {
-  const auto counts = [](const json& in) {
-    return in.is_array() ? in.get<std::vector<double>>() : std::vector<double>();
-  };
-  std::vector<double> buckets = counts(after);
-  const std::vector<double> earlier = counts(before);
+double percentile_us(const std::vector<std::uint64_t>& earlier, const std::vector<std::uint64_t>& after, double part) {
+  std::vector<double> buckets(after.size());
   double sum = 0;
   for (std::size_t i = 0; i < buckets.size(); ++i) {
-    buckets[i] -= i < earlier.size() ? earlier[i] : 0;
+    buckets[i] = increase(i < earlier.size() ? earlier[i] : 0, after[i]);
     sum += buckets[i];
   }
   double seen = 0;
@@ -62,17 +46,11 @@ double percentile_us(const json& before, const json& after, double part) {
   return bound_us;
 }
 
-std::string mebibytes(double bytes) {
-  return fmt::format("{:.1f} MiB", bytes / (1 << 20));
+std::string mebibytes(auto bytes) {
+  return fmt::format("{:.1f} MiB", static_cast<double>(bytes) / (1 << 20));
 }
 
-json find_request(const json& in, const std::string& request) {
-  const auto requests = in.find("requests");
-  if (requests == in.end() || !requests->contains(request)) return json::object();
-  return (*requests)[request];
-}
-
-std::string request_lines(const json& before, const json& after, const Rates& rates) {
+std::string request_lines(const Counters& before, const Counters& after, double seconds) {
   struct Line {
     std::string name;
     double rate;
@@ -80,15 +58,12 @@ std::string request_lines(const json& before, const json& after, const Rates& ra
     double most_us;
   };
   std::vector<Line> lines;
-  const json requests = after.value("requests", json::object());
-  for (const auto& [name, request] : requests.items()) {
-    const std::string path = "/requests/" + name;
-    const double count = rates.change(path + "/count");
+  for (const auto& [name, request] : after.requests) {
+    const auto earlier = before.requests.contains(name) ? before.requests.at(name) : reports::RequestCounters();
+    const double count = increase(earlier.count, request.count);
     if (count <= 0) continue;
-    const json earlier = find_request(before, name);
-    lines.push_back(
-        {name, rates.rate(path + "/count"), rates.change(path + "/total_us") / count,
-         percentile_us(earlier.value("latency_log2_us", json()), request.value("latency_log2_us", json()), 0.99)});
+    lines.push_back({name, count / seconds, increase(earlier.total_us, request.total_us) / count,
+                     percentile_us(earlier.latency_log2_us, request.latency_log2_us, 0.99)});
   }
   std::ranges::sort(lines, std::greater(), &Line::rate);
   std::string text = fmt::format("  {:<20} {:>10} {:>12} {:>12}\n", "Request", "per s", "mean us", "99% below us");
@@ -123,31 +98,33 @@ TopCommand::TopCommand(CLI::App& app, int& status) {
   command->callback([this, &status] { status = run(); });
 }
 
-std::string TopCommand::text(const std::string& directory, const json& before, const json& after) {
-  const Rates rates(before, after);
-  std::string text = fmt::format("{}: {:.0f} requests in flight, read {}/s, written {}/s, {:.1f} errors/s\n", directory,
-                                 rates.now("/running"), mebibytes(rates.rate("/bytes_read")),
-                                 mebibytes(rates.rate("/bytes_written")), rates.rate("/errors"));
+std::string TopCommand::text(const std::string& directory, const Counters& before, const Counters& after) {
+  const double seconds = std::max(increase(before.time_us, after.time_us), 1.0) / 1e6;
+  const auto rate = [seconds](std::uint64_t then, std::uint64_t now) { return increase(then, now) / seconds; };
+  std::string text =
+      fmt::format("{}: {} requests in flight, read {}/s, written {}/s, {:.1f} errors/s\n", directory, after.running,
+                  mebibytes(rate(before.bytes_read, after.bytes_read)),
+                  mebibytes(rate(before.bytes_written, after.bytes_written)), rate(before.errors, after.errors));
   text += fmt::format(
-      "  Glocks   {:.0f} in memory; per s: {:.1f} hits, {:.1f} waits, {:.1f} promotes, {:.1f} demotes, {:.1f} "
-      "callbacks\n",
-      rates.now("/glocks/held"), rates.rate("/glocks/hits"), rates.rate("/glocks/waits"),
-      rates.rate("/glocks/promotes"), rates.rate("/glocks/demotes"), rates.rate("/glocks/callbacks"));
-  if (after.contains("locks"))
-    text +=
-        fmt::format("  Locks    {:.0f} held; per s: {:.1f} local operations, {:.1f} remote\n", rates.now("/locks/held"),
-                    rates.rate("/locks/local_operations"), rates.rate("/locks/remote_operations"));
-  if (after.contains("journal"))
+      "  Glocks   {} in memory; per s: {:.1f} hits, {:.1f} waits, {:.1f} promotes, {:.1f} demotes, {:.1f} callbacks\n",
+      after.glocks.held, rate(before.glocks.hits, after.glocks.hits), rate(before.glocks.waits, after.glocks.waits),
+      rate(before.glocks.promotes, after.glocks.promotes), rate(before.glocks.demotes, after.glocks.demotes),
+      rate(before.glocks.callbacks, after.glocks.callbacks));
+  if (const auto &then = before.locks, &now = after.locks; then && now)
+    text += fmt::format("  Locks    {} held; per s: {:.1f} local operations, {:.1f} remote\n", now->held,
+                        rate(then->local_operations, now->local_operations),
+                        rate(then->remote_operations, now->remote_operations));
+  if (const auto then = before.journal.value_or(reports::JournalCounters()); const auto& now = after.journal)
     text += fmt::format(
-        "  Journal  {:.0f} blocks free; per s: {:.1f} transactions, {:.1f} commits, {:.1f} device "
+        "  Journal  {} blocks free; per s: {:.1f} transactions, {:.1f} commits, {:.1f} device "
         "flushes, {:.1f} blocks logged, {:.1f} written in place\n",
-        rates.now("/journal/free_log_blocks"), rates.rate("/journal/transactions"), rates.rate("/journal/flushes"),
-        rates.rate("/journal/device_flushes"), rates.rate("/journal/logged_blocks"),
-        rates.rate("/journal/written_in_place"));
-  text += fmt::format("  Cache    {} of {}; {:.0f} inodes in memory, {:.0f} cached only by the kernel\n",
-                      mebibytes(rates.now("/cache/bytes")), mebibytes(rates.now("/cache/limit_bytes")),
-                      rates.now("/inodes/awake"), rates.now("/inodes/resting"));
-  return text + request_lines(before, after, rates);
+        now->free_log_blocks, rate(then.transactions, now->transactions), rate(then.flushes, now->flushes),
+        rate(then.device_flushes, now->device_flushes), rate(then.logged_blocks, now->logged_blocks),
+        rate(then.written_in_place, now->written_in_place));
+  text += fmt::format("  Cache    {} of {}; {} inodes in memory, {} cached only by the kernel\n",
+                      mebibytes(after.cache.bytes), mebibytes(after.cache.limit_bytes), after.inodes.awake,
+                      after.inodes.resting);
+  return text + request_lines(before, after, seconds);
 }
 
 /// Those that are asked about; of the whole host there may be none.
@@ -174,16 +151,16 @@ int TopCommand::show_rates() const {
     return kFailed;
   }
   const bool clears = !once_ && isatty(STDOUT_FILENO) != 0;
-  std::vector<Result<json>> before;
+  std::vector<Result<Counters>> before;
   before.reserve(mounts->size());
   for (const CorralMount& mount : *mounts)
-    before.push_back(mount.ask({{"command", "counters"}}));
+    before.push_back(counters_of(mount));
   for (;;) {
     std::this_thread::sleep_for(std::chrono::duration<double>(interval_seconds_));
     std::string text = clears ? "\033[H\033[2J" : "";
     bool failed = false;
     for (std::size_t i = 0; i < mounts->size(); ++i) {
-      auto after = (*mounts)[i].ask({{"command", "counters"}});
+      auto after = counters_of((*mounts)[i]);
       const bool both = before[i] && after;
       if (both) text += TopCommand::text((*mounts)[i].directory, *before[i], *after);
       if (!both) fmt::print(stderr, "corral: {}\n", (after ? before[i] : after).error().describe());

@@ -6,9 +6,9 @@
 #include <vector>
 
 #include <CLI/CLI.hpp>
-#include <nlohmann/json.hpp>
 
 #include "base/result.h"
+#include "fs/control/reports/counters.h"
 #include "tools/corral/insight/cluster_top.h"
 #include "tools/corral/mounts.h"
 
@@ -21,8 +21,9 @@ class TopCommand {
   TopCommand(const TopCommand&) = delete;
   TopCommand& operator=(const TopCommand&) = delete;
 
-  /// Two answers to "counters" (fs/mount/console/mount_report.h), the later one second, as people read them.
-  static std::string text(const std::string& directory, const nlohmann::json& before, const nlohmann::json& after);
+  /// The rates between two replies, as people read them.
+  static std::string text(const std::string& directory, const reports::Counters& before,
+                          const reports::Counters& after);
 
  private:
   int run() const;

@@ -90,15 +90,15 @@ UpgradeCommand::UpgradeCommand(CLI::App& app, int& status) {
 
 Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   // Once the request is sent, silence does not mean failure: no process replies while the programs change.
-  Result<nlohmann::json> status = mount.ask({{"command", "status"}});
-  if (!status && status.error().code() == ETIMEDOUT) return status;
-  if (status && !status->contains("release"))
+  const Result<reports::Status> status = mount.status();
+  if (!status && status.error().code() == ETIMEDOUT) return std::unexpected(status.error());
+  if (status && !status->release)
     return fail(EOPNOTSUPP,
                 "it runs release 0.3.0 or older, which cannot share a cluster with this release: upgrade all nodes to "
                 "release 0.4.0 first, or unmount the volume everywhere and upgrade all nodes");
-  const pid_t process = find_mount_process(control_socket_path(mount.device_major, mount.device_minor),
-                                           status ? status->value("pid", 0) : 0)
-                            .value_or(0);
+  const pid_t process =
+      find_mount_process(control_socket_path(mount.device_major, mount.device_minor), status ? status->pid : 0)
+          .value_or(0);
   nlohmann::json request{{"command", "upgrade"}};
   if (!program_.empty()) name_program(program_, process, request);
   const std::string program = fmt::format("/proc/{}/exe", process);

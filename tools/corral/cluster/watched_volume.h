@@ -18,8 +18,8 @@ inline std::string device_behind(const std::string& target) {
   const auto mount = mount_at(target);
   if (!mount) return target;
   // The mount's process knows the name of a disk behind iSCSI.
-  const auto answer = mount->ask({{"command", "status"}});
-  return answer ? answer->value("device", mount->device) : mount->device;
+  const auto answer = mount->status();
+  return answer ? answer->device : mount->device;
 }
 
 /// Opens the device for reading, runs the task that work(executor, volume) makes, and closes it.

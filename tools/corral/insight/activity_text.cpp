@@ -5,13 +5,13 @@
 #include <fmt/ranges.h>
 
 #include "base/counted.h"
-#include "base/json_fields.h"
 #include "fs/mount/insight/cluster_activity.h"
 #include "tools/corral/insight/screen_text.h"
 
 namespace corral {
 
-using nlohmann::json;
+using reports::ClusterActivity;
+using reports::Rates;
 
 namespace {
 constexpr std::size_t kLeastColumns = 80;
@@ -20,7 +20,8 @@ constexpr std::size_t kMostSidesShown = 4;
 constexpr std::size_t kHostColumns = 16;
 
 /// In the order of activity_order_names().
-constexpr std::array kOrderFields{"load", "requests_per_s", "read_bytes_per_s", "written_bytes_per_s", "wait_percent"};
+constexpr std::array kOrderFields{&Rates::load, &Rates::requests_per_s, &Rates::read_bytes_per_s,
+                                  &Rates::written_bytes_per_s, &Rates::wait_percent};
 
 /// At most five columns.
 std::string scaled(double value, double step, std::string_view units) {
@@ -32,19 +33,18 @@ std::string scaled(double value, double step, std::string_view units) {
                    : fmt::format("{:.{}f}{}", value, value < 9.95 ? 1 : 0, units[unit - 1]);
 }
 
-std::string count_in(const json& row, const char* field) {
-  return scaled(json_fields::real(row, field), 1000, "kMG");
+std::string count_cell(double count) {
+  return scaled(count, 1000, "kMG");
 }
 
-std::string throughput_of(const json& row) {
-  const auto bytes = [&row](const char* field) { return scaled(json_fields::real(row, field), 1024, "KMGT"); };
-  return fmt::format("{:>6} {:>6} {:>7}", count_in(row, "requests_per_s"), bytes("read_bytes_per_s"),
-                     bytes("written_bytes_per_s"));
+std::string throughput_of(const Rates& rates) {
+  return fmt::format("{:>6} {:>6} {:>7}", count_cell(rates.requests_per_s),
+                     scaled(rates.read_bytes_per_s, 1024, "KMGT"), scaled(rates.written_bytes_per_s, 1024, "KMGT"));
 }
 
-std::string latency_in(const json& row, const char* field) {
-  if (!json_fields::field(row, field).is_number()) return "-";
-  const double ms = json_fields::real(row, field);
+std::string latency_cell(std::optional<double> latency_ms) {
+  if (!latency_ms) return "-";
+  const double ms = *latency_ms;
   return ms >= 10'000 ? fmt::format("{:.0f} s", ms / 1000)
                       : fmt::format("{:.{}f} ms", ms,
                                     ms < 1     ? 2
@@ -53,8 +53,7 @@ std::string latency_in(const json& row, const char* field) {
 }
 
 /// Hosts of one cluster differ at the end of their first label.
-std::string host_cell(const json& row, std::size_t columns) {
-  std::string name = json_fields::text(row, "node");
+std::string host_cell(std::string name, std::size_t columns) {
   if (name.size() > columns) name = name.substr(0, name.find('.'));
   return fit_start(fit_end(name, columns), columns);
 }
@@ -72,38 +71,37 @@ std::size_t lines_in(const std::string& text) {
 
 class ActivityTables {
  public:
-  ActivityTables(const json& report, std::size_t columns)
+  ActivityTables(const ClusterActivity& report, std::size_t columns)
       : report_(report), columns_(columns), host_columns_(kHostColumns) {
-    for (const json& node : json_fields::list(report, "nodes"))
-      host_columns_ = std::max(
-          host_columns_, std::min(json_fields::text(node, "node").size(), kHostColumns + columns - kLeastColumns));
+    for (const reports::NodeLoad& node : report.nodes)
+      host_columns_ = std::max(host_columns_, std::min(node.node.size(), kHostColumns + columns - kLeastColumns));
   }
 
   Section nodes() const {
     Section section{
         fmt::format("{:<{}}  REQ/s READ/s WRITE/s  LATENCY    FSYNC  %DISK  %LOCK  %JRNL\n", "NODE", host_columns_),
         {}};
-    for (const json& row : json_fields::list(report_, "nodes"))
-      section.entries.push_back(
-          fmt::format("{} {} {:>8} {:>8} {:>6} {:>6} {:>6}\n{}", host_cell(row, host_columns_), throughput_of(row),
-                      latency_in(row, "latency_ms"), latency_in(row, "fsync_latency_ms"), count_in(row, "disk_percent"),
-                      count_in(row, "locks_percent"), count_in(row, "journal_percent"), jobs_of(row)));
+    for (const reports::NodeLoad& row : report_.nodes)
+      section.entries.push_back(fmt::format(
+          "{} {} {:>8} {:>8} {:>6} {:>6} {:>6}\n{}", host_cell(row.node, host_columns_), throughput_of(row.rates),
+          latency_cell(row.latency_ms), latency_cell(row.fsync_latency_ms), count_cell(row.rates.disk_percent),
+          count_cell(row.rates.locks_percent), count_cell(row.rates.journal_percent), jobs_of(row)));
     return section;
   }
 
   Section contended() const {
     constexpr std::size_t kIndent = 15;
     Section section{"MOVES/s %LOST  MOVING BETWEEN NODES\n", {}};
-    for (const json& row : json_fields::list(report_, "contended")) {
+    for (const reports::Contention& row : report_.contended) {
       std::string text =
-          fmt::format("{:>7} {:>5}  {}\n", count_in(row, "hand_overs_per_s"), count_in(row, "lost_percent"),
-                      fit_end(contended_in_words(row), columns_ - kIndent));
-      const json& sides = json_fields::list(row, "nodes");
+          fmt::format("{:>7} {:>5}  {}\n", count_cell(row.moving.hand_overs_per_s), count_cell(row.lost_percent),
+                      fit_end(contended_in_words(row.moving), columns_ - kIndent));
+      const std::vector<reports::Side>& sides = row.nodes;
       for (std::size_t i = 0; i < std::min(sides.size(), kMostSidesShown); ++i)
         text += detail(side_in_words(sides[i]));
       if (sides.size() > kMostSidesShown)
         text += detail("and " + counted(sides.size() - kMostSidesShown, "more node", "more nodes"));
-      section.entries.push_back(text + detail(json_fields::text(row, "advice")));
+      section.entries.push_back(text + detail(row.advice));
     }
     return section;
   }
@@ -112,14 +110,14 @@ class ActivityTables {
     Section section{
         fmt::format("{:<{}}     PID USER      COMMAND          REQ/s READ/s WRITE/s %WAIT\n", "NODE", host_columns_),
         {}};
-    for (const json& row : json_fields::list(report_, "processes")) {
-      std::string user = json_fields::text(row, "user");
-      if (user.empty()) user = row.contains("uid") ? std::to_string(json_fields::number(row, "uid")) : "-";
-      const std::uint64_t pid = json_fields::number(row, "pid");
-      section.entries.push_back(fmt::format("{} {:>7} {} {} {} {:>5}\n{}", host_cell(row, host_columns_),
+    for (const reports::ProcessLoad& row : report_.processes) {
+      std::string user = row.process.user.value_or("");
+      if (user.empty()) user = row.process.uid ? std::to_string(*row.process.uid) : "-";
+      const std::uint32_t pid = row.process.pid;
+      section.entries.push_back(fmt::format("{} {:>7} {} {} {} {:>5}\n{}", host_cell(row.node, host_columns_),
                                             pid != 0 ? std::to_string(pid) : "-", fit_start(user, 9),
-                                            fit_start(json_fields::text(row, "command"), 15), throughput_of(row),
-                                            count_in(row, "wait_percent"), path_and_owner(row)));
+                                            fit_start(row.process.command.value_or(""), 15), throughput_of(row.rates),
+                                            count_cell(row.rates.wait_percent), path_and_owner(row)));
     }
     return section;
   }
@@ -127,12 +125,13 @@ class ActivityTables {
   Section files() const {
     constexpr std::size_t kIndent = 29;
     Section section{" REQ/s READ/s WRITE/s %WAIT  FILE\n", {}};
-    for (const json& row : json_fields::list(report_, "files")) {
-      const json& sides = json_fields::list(row, "nodes");
+    for (const reports::FileLoad& row : report_.files) {
+      const std::vector<reports::Side>& sides = row.nodes;
       std::string user = sides.empty() ? "" : side_in_words(sides.front());
       if (sides.size() > 1) user += ", and " + counted(sides.size() - 1, "more node", "more nodes");
-      section.entries.push_back(fmt::format("{} {:>5}  {}\n{}", throughput_of(row), count_in(row, "wait_percent"),
-                                            fit_end(json_fields::text(row, "path"), columns_ - kIndent), detail(user)));
+      section.entries.push_back(fmt::format("{} {:>5}  {}\n{}", throughput_of(row.rates),
+                                            count_cell(row.rates.wait_percent), fit_end(row.path, columns_ - kIndent),
+                                            detail(user)));
     }
     return section;
   }
@@ -140,30 +139,24 @@ class ActivityTables {
  private:
   std::string detail(const std::string& text) const { return wrapped(text, columns_, 4, 6); }
 
-  std::string jobs_of(const json& node) const {
-    std::vector<std::string> jobs;
-    for (const json& job : json_fields::list(node, "jobs"))
-      if (job.is_string()) jobs.push_back(job);
-    return jobs.empty() ? "" : detail(fmt::format("Not counted: {}", fmt::join(jobs, ", ")));
+  std::string jobs_of(const reports::NodeLoad& node) const {
+    return node.jobs.empty() ? "" : detail(fmt::format("Not counted: {}", fmt::join(node.jobs, ", ")));
   }
 
-  static std::string side_in_words(const json& side) {
-    return fmt::format("{}: {}", json_fields::text(side, "node"),
-                       process_in_words(json_fields::field(side, "process")));
+  static std::string side_in_words(const reports::Side& side) {
+    return fmt::format("{}: {}", side.node, process_in_words(side.process));
   }
 
-  std::string path_and_owner(const json& row) const {
+  std::string path_and_owner(const reports::ProcessLoad& row) const {
     std::vector<std::string> facts;
-    if (row.contains("child"))
-      facts.push_back(
-          fmt::format("ran {} x {}", json_fields::number(row, "children"), json_fields::text(row, "child")));
-    for (const char* name : {"container", "unit"})
-      if (std::string owner = json_fields::text(row, name); !owner.empty()) facts.push_back(std::move(owner));
-    const std::string path = fit_end(json_fields::text(row, "path"), columns_ - 6);
+    if (row.process.child) facts.push_back(fmt::format("ran {} x {}", row.children.value_or(0), *row.process.child));
+    for (const auto& owner : {row.process.container, row.process.unit})
+      if (owner && !owner->empty()) facts.push_back(*owner);
+    const std::string path = fit_end(row.path, columns_ - 6);
     return detail(facts.empty() ? path : fmt::format("{} ({})", path, fmt::join(facts, ", ")));
   }
 
-  const json& report_;
+  const ClusterActivity& report_;
   std::size_t columns_;
   std::size_t host_columns_;
 };
@@ -193,25 +186,24 @@ const std::vector<std::string>& activity_order_names() {
   return kNames;
 }
 
-void arrange_activity(json& report, const ActivityLayout& layout) {
+void arrange_activity(ClusterActivity& report, const ActivityLayout& layout) {
   const std::vector<std::string>& names = activity_order_names();
-  const char* field = kOrderFields.at(static_cast<std::size_t>(std::ranges::find(names, layout.order) - names.begin()));
-  for (const std::string table : {"nodes", "processes", "files", "contended"}) {
-    if (!report[table].is_array()) report[table] = json::array();
-    auto& rows = report[table].get_ref<json::array_t&>();
-    if (table != "contended")
-      std::ranges::sort(rows, std::greater(), [field](const json& row) {
-        return std::tuple(json_fields::real(row, field), json_fields::real(row, "load"),
-                          -json_fields::real(row, "slot"));
-      });
-    if (table != "nodes" && layout.rows != 0) rows.resize(std::min(rows.size(), layout.rows));
-  }
+  const auto field = kOrderFields.at(static_cast<std::size_t>(std::ranges::find(names, layout.order) - names.begin()));
+  const auto rank = [field](const auto& row) { return std::pair(row.rates.*field, row.rates.load); };
+  std::ranges::sort(report.nodes, std::greater(), [&](const auto& row) { return std::pair(rank(row), ~row.slot); });
+  std::ranges::sort(report.processes, std::greater(), rank);
+  std::ranges::sort(report.files, std::greater(), rank);
+  if (layout.rows == 0) return;
+  const auto cut = [&layout](auto& rows) { rows.resize(std::min(rows.size(), layout.rows)); };
+  cut(report.processes);
+  cut(report.files);
+  cut(report.contended);
 }
 
-std::string activity_text(json report, const std::string& heading, const ActivityLayout& layout) {
+std::string activity_text(ClusterActivity report, const std::string& heading, const ActivityLayout& layout) {
   arrange_activity(report, layout);
   const std::size_t columns = std::max(layout.columns, kLeastColumns);
-  std::string text = wrapped(heading, columns, 0, 4) + missing_nodes_text(report, columns);
+  std::string text = wrapped(heading, columns, 0, 4) + missing_nodes_text(report.survey, columns);
   const ActivityTables tables(report, columns);
   std::vector<Section> sections{tables.nodes(), tables.contended(), tables.processes(), tables.files()};
   const std::size_t lines = layout.lines == 0 ? SIZE_MAX : layout.lines - std::min(layout.lines, lines_in(text));

@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include <nlohmann/json_fwd.hpp>
+#include "fs/control/reports/cluster.h"
 
 namespace corral {
 
@@ -19,9 +19,9 @@ struct ActivityLayout {
 const std::vector<std::string>& activity_order_names();
 
 /// Sorts the nodes, processes and files. If `rows` is given, it also drops the further processes and files.
-void arrange_activity(nlohmann::json& report, const ActivityLayout& layout);
+void arrange_activity(reports::ClusterActivity& report, const ActivityLayout& layout);
 
 /// `heading` is the first line.
-std::string activity_text(nlohmann::json report, const std::string& heading, const ActivityLayout& layout);
+std::string activity_text(reports::ClusterActivity report, const std::string& heading, const ActivityLayout& layout);
 
 }  // namespace corral

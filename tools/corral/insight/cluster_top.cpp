@@ -14,32 +14,30 @@
 
 #include "base/async/detached_worker.h"
 #include "base/counted.h"
-#include "base/json_fields.h"
 #include "tools/corral/insight/screen_text.h"
-#include "tools/corral/insight/user_names.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {
 
 using nlohmann::json;
+using reports::ClusterActivity;
 
 namespace {
-Result<json> take_sample(const CorralMount& mount, std::chrono::milliseconds interval) {
-  TRY(json report, mount.ask_cluster({{"command", "cluster-activity"}, {"interval_ms", interval.count()}}, interval));
-  add_user_names(report);
-  report["directory"] = mount.directory;
-  report["time_ms"] = std::chrono::system_clock::now().time_since_epoch() / std::chrono::milliseconds(1);
+Result<ClusterActivity> take_sample(const CorralMount& mount, std::chrono::milliseconds interval) {
+  const reports::ActivityRequest request{.interval_ms = interval.count()};
+  TRY(ClusterActivity report, reply_as<ClusterActivity>(mount.ask_cluster(request, interval)));
+  report.directory = mount.directory;
+  report.time_ms = std::chrono::system_clock::now().time_since_epoch() / std::chrono::milliseconds(1);
   return report;
 }
 
-std::string heading_of(const json& report, const ActivityLayout& layout) {
+std::string heading_of(const ClusterActivity& report, const ActivityLayout& layout) {
   constexpr std::size_t kDirectoryColumns = 24;
-  const auto time = static_cast<std::time_t>(json_fields::real(report, "time_ms") / 1000);
-  const std::size_t missing = json_fields::list(report, "missing").size();
+  const auto time = static_cast<std::time_t>(*report.time_ms / 1000);
+  const std::size_t missing = report.survey.missing.size();
   return fmt::format("{:%H:%M:%S} {}: {}{}, sorted by {}", fmt::localtime(time),
-                     fit_end(json_fields::text(report, "directory"), kDirectoryColumns),
-                     counted(json_fields::list(report, "nodes").size(), "node", "nodes"),
+                     fit_end(*report.directory, kDirectoryColumns), counted(report.nodes.size(), "node", "nodes"),
                      missing != 0 ? fmt::format(" and {} missing", missing) : "", layout.order);
 }
 
@@ -51,11 +49,11 @@ winsize size_of_terminal() {
 int print_samples(const CorralMount& mount, ClusterTopOptions options) {
   if (options.layout.columns == 0) options.layout.columns = size_of_terminal().ws_col;
   for (bool is_first = true;; is_first = false) {
-    Result<json> sample = take_sample(mount, options.interval);
+    Result<ClusterActivity> sample = take_sample(mount, options.interval);
     if (!sample) return report(mount.directory, std::unexpected(sample.error()));
     if (options.json) {
       arrange_activity(*sample, options.layout);
-      fmt::print("{}\n", sample->dump(-1, ' ', true, json::error_handler_t::replace));
+      fmt::print("{}\n", json(*sample).dump(-1, ' ', true, json::error_handler_t::replace));
     } else {
       fmt::print("{}{}", is_first ? "" : "\n",
                  activity_text(*sample, heading_of(*sample, options.layout), options.layout));
@@ -130,7 +128,7 @@ class TopScreen {
 
  private:
   void begin_sample(std::chrono::milliseconds pause) {
-    const auto result = std::make_shared<std::promise<Result<json>>>();
+    const auto result = std::make_shared<std::promise<Result<ClusterActivity>>>();
     next_ = result->get_future();
     sampler_.post([result, pause, mount = mount_, interval = options_.interval] {
       std::this_thread::sleep_for(pause);
@@ -163,8 +161,8 @@ class TopScreen {
   CorralMount mount_;
   ClusterTopOptions options_;
   DetachedWorker sampler_;
-  std::future<Result<json>> next_;
-  std::optional<Result<json>> latest_;
+  std::future<Result<ClusterActivity>> next_;
+  std::optional<Result<ClusterActivity>> latest_;
   winsize size_{};
 };
 }  // namespace

@@ -3,15 +3,15 @@
 
 #include <string>
 
+#include "fs/control/reports/status.h"
 #include "tools/corral/mounts.h"
 
 namespace corral {
 
-/// The report of fs/mount/insight/cluster_locks.h, with the names of the users.
-Result<nlohmann::json> ask_lock_waits(const CorralMount& mount);
-std::string lock_waits_text(const nlohmann::json& report);
+Result<reports::ClusterLocks> ask_lock_waits(const CorralMount& mount);
+std::string lock_waits_text(const reports::ClusterLocks& report);
 
-/// Adds "path", "holders" and "deadlock" to the entries of "waiting" in the mount's status, as far as they are found.
-void add_holders_of_waiting(const CorralMount& mount, nlohmann::json& status);
+/// Adds the awaited locks to the waiting processes, as far as they are found.
+void add_holders_of_waiting(const CorralMount& mount, reports::Status& status);
 
 }  // namespace corral

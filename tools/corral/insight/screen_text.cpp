@@ -5,7 +5,6 @@
 
 #include <fmt/format.h>
 
-#include "base/json_fields.h"
 #include "base/quoted.h"
 
 namespace corral {
@@ -76,11 +75,10 @@ std::string wrapped(std::string_view text, std::size_t columns, std::size_t inde
   return lines;
 }
 
-std::string missing_nodes_text(const nlohmann::json& report, std::size_t columns) {
+std::string missing_nodes_text(const reports::Survey& survey, std::size_t columns) {
   std::string text;
-  for (const nlohmann::json& one : json_fields::list(report, "missing"))
-    text += wrapped(fmt::format("Missing: {}: {}", json_fields::text(one, "node"), json_fields::text(one, "reason")),
-                    columns, 0, 4);
+  for (const reports::MissingNode& one : survey.missing)
+    text += wrapped(fmt::format("Missing: {}: {}", one.node, one.reason), columns, 0, 4);
   return text;
 }
 

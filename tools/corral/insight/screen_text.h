@@ -5,7 +5,7 @@
 #include <string>
 #include <string_view>
 
-#include <nlohmann/json_fwd.hpp>
+#include "fs/control/reports/cluster.h"
 
 namespace corral {
 
@@ -16,7 +16,7 @@ std::string fit_end(std::string_view text, std::size_t columns);
 /// Whole lines. The first begins with `indent` spaces and the others with `hanging`. They break at spaces if they can.
 std::string wrapped(std::string_view text, std::size_t columns, std::size_t indent, std::size_t hanging);
 
-/// A paragraph for each entry of a report's "missing".
-std::string missing_nodes_text(const nlohmann::json& report, std::size_t columns);
+/// A paragraph for each missing node.
+std::string missing_nodes_text(const reports::Survey& survey, std::size_t columns);
 
 }  // namespace corral

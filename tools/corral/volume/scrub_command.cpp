@@ -5,7 +5,6 @@
 #include <thread>
 
 #include <fmt/format.h>
-#include <nlohmann/json.hpp>
 #include <unistd.h>
 
 #include "base/clock.h"
@@ -23,6 +22,7 @@
 namespace corral {
 
 using nlohmann::json;
+using reports::ScrubFinding;
 
 namespace {
 
@@ -77,12 +77,12 @@ Result<std::filesystem::path> find_tree(const CorralMount& mount, const std::str
 /// What an interrupted scrub continues from.
 struct ScrubState {
   std::uint64_t run = 0;
-  json position;
-  std::vector<json> findings;
+  std::vector<std::uint64_t> position{};
+  std::vector<ScrubFinding> findings{};
   std::uint64_t found = 0;
   std::uint64_t repaired = 0;
 };
-NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(ScrubState, run, position, findings, found, repaired)
+JSON_KEYS(ScrubState, run, position, findings, found, repaired)
 
 class ScrubRun {
  public:
@@ -95,51 +95,49 @@ class ScrubRun {
     if (arguments_.path.empty() && !path.empty())
       fmt::print(stderr, "corral: {} is a bind mount, so only the volume's directory {} is checked\n",
                  escaped(mount_.directory), escaped(mount_.root));
-    json request{{"command", "scrub"},
-                 {"path", std::vector<std::uint8_t>(path.begin(), path.end())},
-                 {"data", arguments_.data},
-                 {"repair", arguments_.repair}};
-    TRY(const json start, mount_.command(request));
-    begin(start, request.dump());
-    const std::uint64_t total = path.empty() ? start.value("inodes", std::uint64_t{0}) : 0;
+    reports::ScrubRequest request{
+        .path = {path.begin(), path.end()}, .data = arguments_.data, .repair = arguments_.repair};
+    TRY(const auto start, reply_as<reports::ScrubStart>(mount_.command(request)));
+    begin(start, json(request).dump());
+    const std::uint64_t total = path.empty() ? start.inodes : 0;
     for (Time saved = clock_.now();;) {
       const Time begun = clock_.now();
-      request.update({{"run", state_.run}, {"position", state_.position}});
-      TRY(const json reply, mount_.command(request));
-      state_.position = reply.at("position");
-      if (reply.at("finding").is_object()) take(reply.at("finding"));
-      if (reply.at("stage") == "done") return finish(reply, path.empty());
-      if (begun - saved >= kBetweenSaves || (arguments_.repair && reply.at("finding").is_object())) {
+      request.run = state_.run;
+      request.position = state_.position;
+      TRY(const auto reply, reply_as<reports::ScrubStep>(mount_.command(request)));
+      state_.position = reply.position;
+      if (reply.finding) take(*reply.finding);
+      if (reply.damage) return finish(*reply.damage, reply.checked, path.empty());
+      if (begun - saved >= kBetweenSaves || (arguments_.repair && reply.finding)) {
         save();
         saved = begun;
       }
-      const auto checked = reply.value("checked", std::uint64_t{0});
-      bar_.update(reply.value("stage", ""), checked, checked <= total ? total : 0);
+      bar_.update(reply.stage, reply.checked, reply.checked <= total ? total : 0);
       if (arguments_.rate_bytes == 0) continue;
-      const std::chrono::duration<double> due(reply.value("cost_bytes", 0.0) /
+      const std::chrono::duration<double> due(static_cast<double>(reply.cost_bytes) /
                                               static_cast<double>(arguments_.rate_bytes));
       std::this_thread::sleep_for(due - (clock_.now() - begun));
     }
   }
 
  private:
-  void begin(const json& start, const std::string& options) {
+  void begin(const reports::ScrubStart& start, const std::string& options) {
     state_.run = random_seed();
-    state_.position = start.at("position");
+    state_.position = start.position;
     if (scrub_state_directory().empty()) return;
     file_ = scrub_state_directory() /
-            fmt::format("{}-{:08x}", start.value("volume", ""), ondisk::crc32(std::as_bytes(std::span(options))));
+            fmt::format("{}-{:08x}", start.volume, ondisk::crc32(std::as_bytes(std::span(options))));
     std::ifstream saved(file_);
     if (arguments_.restart || !saved) return;
-    try {
-      auto state = json::parse(saved).get<ScrubState>();
-      fmt::print(stderr, "corral: continuing an interrupted scrub (--restart starts over)\n");
-      for (const json& finding : state.findings)
-        show(finding);
-      state_ = std::move(state);
-    } catch (const json::exception&) {
+    Result<ScrubState> state = decode<ScrubState>(json::parse(saved, nullptr, false));
+    if (!state || state->position.empty()) {
       fmt::print(stderr, "corral: {} is not a saved position, so the scrub starts over\n", escaped(file_.string()));
+      return;
     }
+    fmt::print(stderr, "corral: continuing an interrupted scrub (--restart starts over)\n");
+    state_ = *std::move(state);
+    for (const ScrubFinding& finding : state_.findings)
+      show(finding);
   }
 
   void save() {
@@ -158,45 +156,42 @@ class ScrubRun {
       std::filesystem::remove(useless, error);
   }
 
-  void take(const json& finding) {
+  void take(const ScrubFinding& finding) {
     // After a restart of the mount, the stage of the resource groups meets the same inodes without their paths.
-    const auto is_same = [&finding](const json& other) {
-      return other.value("problems", json()) == finding.at("problems");
-    };
-    if (finding.at("path").is_null() && std::ranges::any_of(state_.findings, is_same)) return;
+    const auto is_same = [&finding](const ScrubFinding& other) { return other.problems == finding.problems; };
+    if (!finding.object.path && std::ranges::any_of(state_.findings, is_same)) return;
     ++state_.found;
-    state_.repaired += finding.at("remedy") == "repaired" ? 1 : 0;
+    state_.repaired += finding.remedy == "repaired" ? 1 : 0;
     if (state_.findings.size() < kMostKeptFindings) state_.findings.push_back(finding);
     show(finding);
   }
 
-  void show(const json& finding) {
-    const std::string remedy = finding.at("remedy");
+  void show(const ScrubFinding& finding) {
+    const std::string& remedy = finding.remedy;
     if (arguments_.json) return;
     bar_.clear();
-    for (const json& problem : finding.at("problems")) {
-      fmt::print("{}{}\n", damaged_path(finding, mount_.directory, mount_.root), escaped(problem.value("problem", "")));
-      if (const std::string repair = problem.value("repair", ""); !repair.empty())
-        fmt::print("  {}: {}\n", remedy == "repaired" ? "repair" : "--repair would", escaped(repair));
+    for (const reports::ScrubProblem& problem : finding.problems) {
+      fmt::print("{}{}\n", damaged_path(finding.object, mount_.directory, mount_.root), escaped(problem.problem));
+      if (!problem.repair.empty())
+        fmt::print("  {}: {}\n", remedy == "repaired" ? "repair" : "--repair would", escaped(problem.repair));
     }
-    for (const json& loss : finding.at("losses"))
-      fmt::print("  {}: {}\n", remedy == "repaired" ? "lost" : "--repair would lose", escaped(loss.get<std::string>()));
+    for (const std::string& loss : finding.losses)
+      fmt::print("  {}: {}\n", remedy == "repaired" ? "lost" : "--repair would lose", escaped(loss));
     if (remedy == "fsck") fmt::print("  This needs fsck.corral, while no node has the volume mounted.\n");
     if (remedy == "restore") fmt::print("  Delete the file, or restore it from a backup.\n");
     std::fflush(stdout);
   }
 
-  int finish(const json& reply, bool is_whole_volume) {
+  int finish(const reports::Damage& damage, std::uint64_t checked, bool is_whole_volume) {
     std::error_code ignored;
     std::filesystem::remove(file_, ignored);
     bar_.clear();
-    const json& damage = reply.at("damage");
     const bool found_damage = state_.found != state_.repaired;
     int code = state_.found != 0 ? kScrubRepaired : 0;
-    if (found_damage || (is_whole_volume && damage.at("count") != 0)) code = kScrubDamaged;
+    if (found_damage || (is_whole_volume && damage.count != 0)) code = kScrubDamaged;
     if (arguments_.json) {
       const json all{{"directory", escaped(mount_.directory)},
-                     {"inodes", reply.at("checked")},
+                     {"inodes", checked},
                      {"found", state_.found},
                      {"repaired", state_.repaired},
                      {"findings", state_.findings},
@@ -208,9 +203,8 @@ class ScrubRun {
     for (const DamageText& text : describe_damage(damage, mount_.directory, mount_.root))
       if (text.fails_calls ? is_whole_volume && !found_damage : is_whole_volume || state_.found != 0)
         fmt::print("On record: {}; {}\n", text.found, text.advice);
-    fmt::print("{}: {} checked, {} found, {} repaired\n", escaped(mount_.directory),
-               counted(reply.value("checked", std::uint64_t{0}), "inode"), counted(state_.found, "error"),
-               state_.repaired);
+    fmt::print("{}: {} checked, {} found, {} repaired\n", escaped(mount_.directory), counted(checked, "inode"),
+               counted(state_.found, "error"), state_.repaired);
     return code;
   }
 
