@@ -20,21 +20,10 @@
 #include "tools/corral/cluster/status_command.h"
 #include "tools/corral/cluster/top_command.h"
 #include "tools/corral/cluster/upgrade_command.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/help_formatter.h"
-#include "tools/corral/inspect/extents_command.h"
-#include "tools/corral/inspect/image_command.h"
-#include "tools/corral/inspect/inspect_commands.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/volume/add_journals_command.h"
-#include "tools/corral/volume/freeze_command.h"
-#include "tools/corral/volume/grow_command.h"
-#include "tools/corral/volume/map_command.h"
-#include "tools/corral/volume/quota_command.h"
-#include "tools/corral/volume/replay_command.h"
 #include "tools/corral/volume/scrub_command.h"
-#include "tools/corral/volume/trim_command.h"
-#include "tools/corral/volume/tune_command.h"
-#include "tools/corral/volume/volume_commands.h"
 #include "tools/input/standard_output.h"
 #include "tools/input/typed_input.h"
 
@@ -51,25 +40,25 @@ int run_command(int argc, char** argv) {
   corral::TopCommand top(app, status);
   corral::EventsCommand events(app, status);
   corral::LostCommand lost(app, status);
-  corral::DfCommand df(app, status);
-  corral::ExtentsCommand extents(app, status);
-  corral::JournalsCommand journals(app, status);
-  corral::AddJournalsCommand add_journals(*app.get_subcommand("journals"), status);
-  corral::DumpCommand dump(app, status);
-  corral::ImageCommand image(app, status);
+  corral::add_df_command(app, status);
+  corral::add_extents_command(app, status);
+  corral::add_journals_command(app, status);
+  corral::add_journal_addition_command(*app.get_subcommand("journals"), status);
+  corral::add_dump_command(app, status);
+  corral::add_image_command(app, status);
   corral::ScrubCommand scrub(app, status);
-  corral::TrimCommand trim(app, status);
-  corral::QuotaCommand quota(app, status);
-  corral::GrowCommand grow(app, status);
-  corral::MapCommand map(app, status);
-  corral::UnmapCommand unmap(app, status);
-  corral::FreezeCommand freeze(app, status);
-  corral::ThawCommand thaw(app, status);
-  corral::ReplayCommand replay(app, status);
-  corral::AdoptCommand adopt(app, status);
-  corral::ReleaseCommand release(app, status);
-  corral::TuneCommand tune(app, status);
-  corral::ConfigCommand config(app, status);
+  corral::add_trim_command(app, status);
+  corral::add_quota_command(app, status);
+  corral::add_grow_command(app, status);
+  corral::add_map_command(app, status);
+  corral::add_unmap_command(app, status);
+  corral::add_freeze_command(app, status);
+  corral::add_thaw_command(app, status);
+  corral::add_replay_command(app, status);
+  corral::add_adopt_command(app, status);
+  corral::add_release_command(app, status);
+  corral::add_tune_command(app, status);
+  corral::add_config_command(app, status);
   corral::FenceCommand fence(app, status);
   corral::NodeCommand node(app, status);
   corral::ServiceCommand service(app, status);

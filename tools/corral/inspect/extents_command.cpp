@@ -1,9 +1,10 @@
-#include "tools/corral/inspect/extents_command.h"
-
+// corral extents [-v] [--json] FILE...: reports how fragmented mounted files are, like filefrag(8).
 #include <cerrno>
 #include <cstdint>
 #include <cstring>
+#include <memory>
 #include <optional>
+#include <vector>
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -13,6 +14,7 @@
 #include "base/counted.h"
 #include "base/quoted.h"
 #include "tools/corral/byte_size.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/mounted_file.h"
 #include "tools/corral/outcome.h"
 
@@ -117,30 +119,37 @@ void print_extents(const std::string& path, const ExtentReport& found) {
     fmt::print("{:>14} {:>14} {:>10}\n", extent.file_block, extent.device_block, extent.blocks);
 }
 
-}  // namespace
+struct ExtentsArguments {
+  std::vector<std::string> files;
+  bool verbose = false;
+  bool json = false;
+};
 
-ExtentsCommand::ExtentsCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("extents", "Report how fragmented files are (like filefrag)");
-  command->add_option("file", files_, "Regular files on mounted volumes")->required();
-  command->add_flag("-v,--verbose", verbose_, "List each extent");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
-}
-
-int ExtentsCommand::run() const {
+int run_extents(const ExtentsArguments& arguments) {
   int status = 0;
   nlohmann::json files = nlohmann::json::array();
-  for (const std::string& path : files_) {
-    const Result<ExtentReport> found = examine_extents(path, verbose_);
+  for (const std::string& path : arguments.files) {
+    const Result<ExtentReport> found = examine_extents(path, arguments.verbose);
     if (!found)
       status = report(path, std::unexpected(found.error()));
-    else if (json_)
+    else if (arguments.json)
       files.push_back(extents_as_json(path, *found));
     else
       print_extents(path, *found);
   }
-  if (json_) report_answer(nlohmann::json{{"files", std::move(files)}}, true, {});
+  if (arguments.json) report_answer(nlohmann::json{{"files", std::move(files)}}, true, {});
   return status;
+}
+
+}  // namespace
+
+void add_extents_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ExtentsArguments>();
+  CLI::App* command = app.add_subcommand("extents", "Report how fragmented files are (like filefrag)");
+  command->add_option("file", arguments->files, "Regular files on mounted volumes")->required();
+  command->add_flag("-v,--verbose", arguments->verbose, "List each extent");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_extents(*arguments); });
 }
 
 }  // namespace corral

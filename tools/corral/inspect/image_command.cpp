@@ -1,9 +1,9 @@
-#include "tools/corral/inspect/image_command.h"
-
+// corral image save|restore: a volume's metadata as a file, for a bug report, and back.
 #include <cstdio>
 #include <cstring>
 #include <filesystem>
 #include <iostream>
+#include <memory>
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -16,9 +16,12 @@
 #include "dlm/cluster/access/volume_gate.h"
 #include "dlm/cluster/area/observation.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/output_file.h"
 #include "tools/fsck_corral/terminal.h"
+#include "tools/image/restore_image.h"
+#include "tools/image/save_image.h"
 #include "tools/mkfs/new_cluster.h"
 
 namespace corral {
@@ -166,62 +169,53 @@ Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, i
   return loop.run_until_done(image::restore_metadata(device, reader, header, std::move(options)));
 }
 
-}  // namespace
+struct ImageArguments {
+  std::string device;
+  std::string file;
+  bool scan = false;
+  bool contents = false;
+  bool blank = false;
+  bool yes = false;
+  bool json = false;
+};
 
-ImageCommand::ImageCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("image", "Save or restore a metadata image");
-  command->require_subcommand(1);
-  CLI::App* save_command = command->add_subcommand("save", "Save the metadata of a volume to a file");
-  save_command->add_option("device", device_, "Device, as for mount.corral, or mount point")->required();
-  save_command->add_option("file", file_, "The image; - is standard output")->required();
-  save_command->add_flag("--scan", scan_, "Search every allocated block for metadata (slow)");
-  save_command->add_flag("--contents", contents_, "Include stuffed and journaled file data");
-  save_command->add_flag("--blank", blank_, "Overwrite symlink targets and extended attributes");
-  save_command->add_flag("--json", json_, "Report as JSON");
-  save_command->callback([this, &status] { status = save(); });
-  CLI::App* restore_command = command->add_subcommand("restore", "Recreate a volume, without file data, from an image");
-  restore_command->add_option("file", file_, "The image; - is standard input")->required();
-  restore_command->add_option("device", device_, "Image file to create, or device to overwrite")->required();
-  restore_command->add_flag("-y,--yes", yes_, "Overwrite without asking");
-  restore_command->add_flag("--json", json_, "Report as JSON");
-  restore_command->callback([this, &status] { status = restore(); });
-}
-
-int ImageCommand::save() const {
-  if (file_ == "-" && (json_ || isatty(STDOUT_FILENO) != 0)) {
+int run_image_save(const ImageArguments& arguments) {
+  if (arguments.file == "-" && (arguments.json || isatty(STDOUT_FILENO) != 0)) {
     fmt::print(stderr, "corral: the image goes to standard output: {}\n",
-               json_ ? "--json needs another file" : "it is a terminal");
+               arguments.json ? "--json needs another file" : "it is a terminal");
     return kDeclined;
   }
-  const std::string device = device_behind(device_);
-  if (are_same_file(device, file_)) {
-    fmt::print(stderr, "corral: {} is the volume itself\n", file_);
+  const std::string device = device_behind(arguments.device);
+  if (are_same_file(device, arguments.file)) {
+    fmt::print(stderr, "corral: {} is the volume itself\n", arguments.file);
     return kDeclined;
   }
-  auto output = OutputFile::create(file_);
-  Result<Saved> saved =
-      output ? save_volume(device, *output, {.filter = {.keep_contents = contents_, .blank = blank_}, .scan = scan_})
-             : std::unexpected(output.error());
+  auto output = OutputFile::create(arguments.file);
+  Result<Saved> saved = output ? save_volume(device, *output,
+                                             {.filter = {.keep_contents = arguments.contents, .blank = arguments.blank},
+                                              .scan = arguments.scan})
+                               : std::unexpected(output.error());
   if (!saved) {
-    fmt::print(stderr, "corral: {}\n", describe_failure(saved.error(), output ? device : file_));
+    fmt::print(stderr, "corral: {}\n", describe_failure(saved.error(), output ? device : arguments.file));
     return kFailed;
   }
-  if (const Result<> finished = output->finish(); !finished) return report(file_, finished);
-  if (json_) {
-    fmt::print("{}\n", json_of(*saved, device, file_).dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
+  if (const Result<> finished = output->finish(); !finished) return report(arguments.file, finished);
+  if (arguments.json) {
+    fmt::print("{}\n",
+               json_of(*saved, device, arguments.file).dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   } else {
-    tell(*saved, device, file_);
+    tell(*saved, device, arguments.file);
   }
   return saved->report.unreadable > 0 ? kNotAllRead : 0;
 }
 
-bool ImageCommand::confirmed() const {
-  if (yes_ || (names_path(device_) && !std::filesystem::exists(device_))) return true;
-  if (file_ == "-" || isatty(STDIN_FILENO) == 0) {
-    fmt::print(stderr, "corral: {} already exists; -y overwrites it\n", device_);
+bool confirm_restore(const ImageArguments& arguments) {
+  if (arguments.yes || (names_path(arguments.device) && !std::filesystem::exists(arguments.device))) return true;
+  if (arguments.file == "-" || isatty(STDIN_FILENO) == 0) {
+    fmt::print(stderr, "corral: {} already exists; -y overwrites it\n", arguments.device);
     return false;
   }
-  fmt::print(stderr, "{} already exists. All data on it will be lost. Continue? [y/N] ", device_);
+  fmt::print(stderr, "{} already exists. All data on it will be lost. Continue? [y/N] ", arguments.device);
   std::string answer;
   std::getline(std::cin, answer);
   if (answer == "y" || answer == "Y" || answer == "yes") return true;
@@ -230,40 +224,40 @@ bool ImageCommand::confirmed() const {
 }
 
 /// Made beside it, and there once it is whole.
-Result<image::Header> ImageCommand::restore_to_file() const {
-  TRY(Input input, Input::open(file_));
+Result<image::Header> restore_to_file(const ImageArguments& arguments) {
+  TRY(Input input, Input::open(arguments.file));
   image::ImageReader reader = input.reader();
   const auto header = reader.begin();
-  if (!header) return std::unexpected(header.error().within(file_));
+  if (!header) return std::unexpected(header.error().within(arguments.file));
   EventLoop loop;
-  TRY(OutputFile output, OutputFile::create(device_));
+  TRY(OutputFile output, OutputFile::create(arguments.device));
   if (ftruncate(output.descriptor(), static_cast<off_t>(header->device_bytes)) != 0)
     return fail(errno, "{}: {}", output.path(), std::strerror(errno));
   TRY(const cluster::OpenedVolume opened,
       loop.run_until_done(cluster::open_volume(loop, output.path(), cluster::Purpose::fill)));
   const Result<> done = put_back(loop, *opened.device, reader, *header,
-                                 {.empty_device = true, .overwritten = volume_in_file(loop, device_)});
+                                 {.empty_device = true, .overwritten = volume_in_file(loop, arguments.device)});
   loop.run_until_done(opened.device->close());
-  if (!done) return std::unexpected(done.error().within(file_));
+  if (!done) return std::unexpected(done.error().within(arguments.file));
   TRY_VOID(output.finish());
   return header;
 }
 
 /// A file is read to its end before anything is written; a pipe cannot be.
-Result<image::Header> ImageCommand::restore_to_device() const {
-  TRY(Input input, Input::open(file_));
+Result<image::Header> restore_to_device(const ImageArguments& arguments) {
+  TRY(Input input, Input::open(arguments.file));
   if (input.rewind()) {
     image::ImageReader check = input.reader();
     if (const auto sound = image::verify_image(check); !sound)
-      return std::unexpected(sound.error().within(file_ + ": nothing was written"));
+      return std::unexpected(sound.error().within(arguments.file + ": nothing was written"));
     input.rewind();
   }
   image::ImageReader reader = input.reader();
   const auto header = reader.begin();
-  if (!header) return std::unexpected(header.error().within(file_ + ": nothing was written"));
+  if (!header) return std::unexpected(header.error().within(arguments.file + ": nothing was written"));
   EventLoop loop;
   TRY(const cluster::OpenedVolume opened,
-      loop.run_until_done(cluster::open_volume(loop, device_, cluster::Purpose::format)));
+      loop.run_until_done(cluster::open_volume(loop, arguments.device, cluster::Purpose::format)));
   const Result<> done = put_back(loop, *opened.device, reader, *header,
                                  {.overwritten = loop.run_until_done(image::volume_on(*opened.device))});
   loop.run_until_done(opened.device->close());
@@ -271,16 +265,16 @@ Result<image::Header> ImageCommand::restore_to_device() const {
   return std::unexpected(done.error());
 }
 
-int ImageCommand::restore() const {
-  if (!confirmed()) return kDeclined;
-  const auto header = is_block_device(device_) ? restore_to_device() : restore_to_file();
+int run_image_restore(const ImageArguments& arguments) {
+  if (!confirm_restore(arguments)) return kDeclined;
+  const auto header = is_block_device(arguments.device) ? restore_to_device(arguments) : restore_to_file(arguments);
   if (!header) {
     fmt::print(stderr, "corral: {}\n", header.error().describe());
     return kFailed;
   }
-  if (json_) {
-    fmt::print("{}\n", Json{{"device", device_},
-                            {"file", file_},
+  if (arguments.json) {
+    fmt::print("{}\n", Json{{"device", arguments.device},
+                            {"file", arguments.file},
                             {"block_size", header->block_size},
                             {"device_bytes", header->device_bytes},
                             {"saved_at", header->saved_at_seconds},
@@ -289,9 +283,31 @@ int ImageCommand::restore() const {
                             {"blanked", header->blanked}}
                            .dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   } else if (header->nodes_lived) {
-    fmt::print(stderr, "{}: was saved while the volume was mounted: it may not be consistent\n", device_);
+    fmt::print(stderr, "{}: was saved while the volume was mounted: it may not be consistent\n", arguments.device);
   }
   return 0;
+}
+
+}  // namespace
+
+void add_image_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ImageArguments>();
+  CLI::App* command = app.add_subcommand("image", "Save or restore a metadata image");
+  command->require_subcommand(1);
+  CLI::App* save_command = command->add_subcommand("save", "Save the metadata of a volume to a file");
+  save_command->add_option("device", arguments->device, "Device, as for mount.corral, or mount point")->required();
+  save_command->add_option("file", arguments->file, "The image; - is standard output")->required();
+  save_command->add_flag("--scan", arguments->scan, "Search every allocated block for metadata (slow)");
+  save_command->add_flag("--contents", arguments->contents, "Include stuffed and journaled file data");
+  save_command->add_flag("--blank", arguments->blank, "Overwrite symlink targets and extended attributes");
+  save_command->add_flag("--json", arguments->json, "Report as JSON");
+  save_command->callback([arguments, &status] { status = run_image_save(*arguments); });
+  CLI::App* restore_command = command->add_subcommand("restore", "Recreate a volume, without file data, from an image");
+  restore_command->add_option("file", arguments->file, "The image; - is standard input")->required();
+  restore_command->add_option("device", arguments->device, "Image file to create, or device to overwrite")->required();
+  restore_command->add_flag("-y,--yes", arguments->yes, "Overwrite without asking");
+  restore_command->add_flag("--json", arguments->json, "Report as JSON");
+  restore_command->callback([arguments, &status] { status = run_image_restore(*arguments); });
 }
 
 }  // namespace corral

@@ -1,6 +1,7 @@
-#include "tools/corral/inspect/inspect_commands.h"
-
+// corral dump, df and journals: looking at what stands on a volume. Nodes may have it mounted; nothing is written.
 #include <cstdio>
+#include <memory>
+#include <optional>
 
 #include <fmt/format.h>
 
@@ -9,6 +10,7 @@
 #include "journal/offline/journals.h"
 #include "tools/corral/byte_size.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/insight/deleted_list.h"
 #include "tools/corral/inspect/dump_volume.h"
 #include "tools/corral/inspect/space_report.h"
@@ -26,71 +28,44 @@ void print(const DumpJson& dump, bool as_json) {
   }
 }
 
-struct DumpRequest {
+struct DumpArguments {
   std::string what;
+  std::string device;
   std::string which;
   std::uint32_t journal = 0;
   bool all = false;
   bool json = false;
 };
 
-Task<Result<DumpJson>> dump_of(const VolumeDump& dump, const DumpRequest& request) {
-  if (request.what == "superblock") co_return co_await dump.superblock();
-  if (request.what == "rgrps") co_return co_await dump.resource_groups();
-  if (request.what == "journal") co_return co_await dump.journal(request.journal, request.all);
-  if (request.what == "inode") co_return co_await dump.inode(request.which);
-  if (request.what == "directory") co_return co_await dump.directory(request.which);
-  if (request.what == "area") co_return co_await dump.cluster_area();
-  co_return co_await dump.block(request.which);
+Task<Result<DumpJson>> dump_of(const VolumeDump& dump, const DumpArguments& arguments) {
+  if (arguments.what == "superblock") co_return co_await dump.superblock();
+  if (arguments.what == "rgrps") co_return co_await dump.resource_groups();
+  if (arguments.what == "journal") co_return co_await dump.journal(arguments.journal, arguments.all);
+  if (arguments.what == "inode") co_return co_await dump.inode(arguments.which);
+  if (arguments.what == "directory") co_return co_await dump.directory(arguments.which);
+  if (arguments.what == "area") co_return co_await dump.cluster_area();
+  co_return co_await dump.block(arguments.which);
 }
 
-Task<Result<>> print_dump(Executor& executor, const VolumeReader& volume, const DumpRequest& request) {
+Task<Result<>> print_dump(Executor& executor, const VolumeReader& volume, const DumpArguments& arguments) {
   const VolumeDump dump(executor, volume);
-  CO_TRY(const DumpJson found, co_await dump_of(dump, request));
-  print(found, request.json);
+  CO_TRY(const DumpJson found, co_await dump_of(dump, arguments));
+  print(found, arguments.json);
   co_return Result<>{};
 }
 
-}  // namespace
-
-DumpCommand::DumpCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("dump", "Print on-disk structures");
-  command->require_subcommand(1);
-  command->add_flag("--json", json_, "Report as JSON");
-  auto add = [&](const std::string& what, const std::string& words) {
-    CLI::App* part = command->add_subcommand(what, words);
-    part->fallthrough()->add_option("device", device_, "Device, as for mount.corral, or mount point")->required();
-    part->callback([this, what, &status] { status = run(what); });
-    return part;
-  };
-  add("superblock", "The superblock");
-  add("rgrps", "The resource groups, with their entries in the rindex file");
-  CLI::App* journal = add("journal", "A journal's log from tail to head, in order");
-  journal->add_option("number", journal_, "Number of the journal, from 0")->required();
-  journal->add_flag("-a,--all", all_, "Every block of the journal");
-  add("inode", "A dinode and its data extents")
-      ->add_option("which", which_, "Dinode block number, path from the root (/...), or \"master\"")
-      ->required();
-  add("directory", "A directory's entries and leaves")
-      ->add_option("which", which_, "Dinode block number, path from the root (/...), or \"master\"")
-      ->required();
-  add("area", "The cluster area, without the secret");
-  add("block", "A block's fields and bytes")->add_option("which", which_, "Number of the block")->required();
-}
-
-int DumpCommand::run(const std::string& what) const {
-  const std::string device = device_behind(device_);
-  const DumpRequest request{.what = what, .which = which_, .journal = journal_, .all = all_, .json = json_};
+int run_dump(const DumpArguments& arguments) {
+  const std::string device = device_behind(arguments.device);
   return report(device, with_watched_volume(device, [&](Executor& executor, const VolumeReader& volume) {
-                  return print_dump(executor, volume, request);
+                  return print_dump(executor, volume, arguments);
                 }));
 }
 
-namespace {
-
-struct SpaceRequest {
+struct DfArguments {
+  std::string target;
   bool groups = false;
   bool fragmentation = false;
+  bool deleted = false;
   bool json = false;
 };
 
@@ -106,7 +81,7 @@ DumpJson describe(const GroupSpace& group, bool fragmentation) {
   return dump;
 }
 
-DumpJson sum_of(const std::vector<GroupSpace>& groups, const VolumeReader& volume, const SpaceRequest& request) {
+DumpJson sum_of(const std::vector<GroupSpace>& groups, const VolumeReader& volume, const DfArguments& arguments) {
   std::uint64_t blocks = 0;
   std::uint64_t free = 0;
   std::uint64_t dinodes = 0;
@@ -125,7 +100,7 @@ DumpJson sum_of(const std::vector<GroupSpace>& groups, const VolumeReader& volum
                   {"used", blocks - std::min(blocks, free)},
                   {"free", free},
                   {"dinodes", dinodes}};
-  if (!request.fragmentation) return sum;
+  if (!arguments.fragmentation) return sum;
   sum["free_runs"] = runs;
   sum["longest_free_run"] = longest;
   return sum;
@@ -147,61 +122,43 @@ void print_sum(const DumpJson& sum) {
   fmt::print("Inodes   {:>10}\n", sum["dinodes"].get<std::uint64_t>());
 }
 
-void print_group_lines(const std::vector<GroupSpace>& groups, const SpaceRequest& request) {
+void print_group_lines(const std::vector<GroupSpace>& groups, const DfArguments& arguments) {
   fmt::print("\n{:>12} {:>10} {:>10} {:>6} {:>10}", "Group", "Blocks", "Free", "Free%", "Dinodes");
-  if (request.fragmentation) fmt::print(" {:>10} {:>10} {:>12}", "Unlinked", "Free extents", "Longest");
+  if (arguments.fragmentation) fmt::print(" {:>10} {:>10} {:>12}", "Unlinked", "Free extents", "Longest");
   fmt::print("\n");
   for (const GroupSpace& group : groups) {
     const double part = group.entry.data == 0 ? 0 : 100.0 * group.free / group.entry.data;
     fmt::print("{:>12} {:>10} {:>10} {:>5.1f}% {:>10}", group.entry.addr.value(), group.entry.data.value(), group.free,
                part, group.dinodes);
-    if (request.fragmentation)
+    if (arguments.fragmentation)
       fmt::print(" {:>10} {:>10} {:>12}", group.counts.unlinked, group.free_runs, group.longest_free);
     fmt::print("\n");
   }
 }
 
-Task<Result<>> print_space(const VolumeReader& volume, SpaceRequest request) {
-  CO_TRY(const std::vector<GroupSpace> groups, co_await measure_space(volume, request.fragmentation));
-  DumpJson report = sum_of(groups, volume, request);
-  if (request.json && request.groups) {
+Task<Result<>> print_space(const VolumeReader& volume, DfArguments arguments) {
+  CO_TRY(const std::vector<GroupSpace> groups, co_await measure_space(volume, arguments.fragmentation));
+  DumpJson report = sum_of(groups, volume, arguments);
+  if (arguments.json && arguments.groups) {
     for (const GroupSpace& group : groups)
-      report["groups"].push_back(describe(group, request.fragmentation));
+      report["groups"].push_back(describe(group, arguments.fragmentation));
   }
-  if (request.json) {
+  if (arguments.json) {
     print(report, true);
     co_return Result<>{};
   }
   print_sum(report);
-  if (request.groups) print_group_lines(groups, request);
+  if (arguments.groups) print_group_lines(groups, arguments);
   co_return Result<>{};
 }
 
-}  // namespace
-
-DfCommand::DfCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("df", "Show a volume's space usage");
-  command->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  CLI::Option* groups = command->add_flag("-g,--groups", groups_, "List every resource group");
-  CLI::Option* bitmaps =
-      command->add_flag("-f,--fragmentation", fragmentation_, "Read the bitmaps and show the free extents");
-  command->add_flag("-d,--deleted", deleted_, "List the deleted files that any node keeps open")
-      ->excludes(groups)
-      ->excludes(bitmaps);
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
-}
-
-int DfCommand::run() const {
-  if (deleted_) return list_deleted_files(target_, json_);
-  const std::string device = device_behind(target_);
-  const SpaceRequest request{.groups = groups_, .fragmentation = fragmentation_, .json = json_};
+int run_df(const DfArguments& arguments) {
+  if (arguments.deleted) return list_deleted_files(arguments.target, arguments.json);
+  const std::string device = device_behind(arguments.target);
   return report(device, with_watched_volume(device, [&](Executor&, const VolumeReader& volume) {
-                  return print_space(volume, request);
+                  return print_space(volume, arguments);
                 }));
 }
-
-namespace {
 
 Task<Result<>> print_journals(Executor& executor, const VolumeReader& volume, bool json) {
   CO_TRY(const std::vector<OfflineJournal> journals, co_await find_journals(executor, volume));
@@ -236,22 +193,73 @@ Task<Result<>> print_journals(Executor& executor, const VolumeReader& volume, bo
   co_return Result<>{};
 }
 
+struct JournalsArguments {
+  std::string target;
+  bool json = false;
+};
+
+int list_journals(const JournalsArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
+  return report(device, with_watched_volume(device, [&](Executor& executor, const VolumeReader& volume) {
+                  return print_journals(executor, volume, arguments.json);
+                }));
+}
+
 }  // namespace
 
-JournalsCommand::JournalsCommand(CLI::App& app, int& status) {
+void add_dump_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<DumpArguments>();
+  CLI::App* command = app.add_subcommand("dump", "Print on-disk structures");
+  command->require_subcommand(1);
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  auto add = [&](const std::string& what, const std::string& words) {
+    CLI::App* part = command->add_subcommand(what, words);
+    part->fallthrough()
+        ->add_option("device", arguments->device, "Device, as for mount.corral, or mount point")
+        ->required();
+    part->callback([arguments, what, &status] {
+      arguments->what = what;
+      status = run_dump(*arguments);
+    });
+    return part;
+  };
+  add("superblock", "The superblock");
+  add("rgrps", "The resource groups, with their entries in the rindex file");
+  CLI::App* journal = add("journal", "A journal's log from tail to head, in order");
+  journal->add_option("number", arguments->journal, "Number of the journal, from 0")->required();
+  journal->add_flag("-a,--all", arguments->all, "Every block of the journal");
+  add("inode", "A dinode and its data extents")
+      ->add_option("which", arguments->which, "Dinode block number, path from the root (/...), or \"master\"")
+      ->required();
+  add("directory", "A directory's entries and leaves")
+      ->add_option("which", arguments->which, "Dinode block number, path from the root (/...), or \"master\"")
+      ->required();
+  add("area", "The cluster area, without the secret");
+  add("block", "A block's fields and bytes")->add_option("which", arguments->which, "Number of the block")->required();
+}
+
+void add_df_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<DfArguments>();
+  CLI::App* command = app.add_subcommand("df", "Show a volume's space usage");
+  command->add_option("target", arguments->target, "Device, as for mount.corral, or mount point")->required();
+  CLI::Option* groups = command->add_flag("-g,--groups", arguments->groups, "List every resource group");
+  CLI::Option* bitmaps =
+      command->add_flag("-f,--fragmentation", arguments->fragmentation, "Read the bitmaps and show the free extents");
+  command->add_flag("-d,--deleted", arguments->deleted, "List the deleted files that any node keeps open")
+      ->excludes(groups)
+      ->excludes(bitmaps);
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_df(*arguments); });
+}
+
+void add_journals_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<JournalsArguments>();
   CLI::App* command = app.add_subcommand("journals", "List or add journals");
   command->require_subcommand(1);
   CLI::App* all = command->add_subcommand("list", "List each journal with its state and its node");
-  all->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  all->add_flag("--json", json_, "Report as JSON");
-  all->callback([this, &status] { status = list(); });
-}
-
-int JournalsCommand::list() const {
-  const std::string device = device_behind(target_);
-  return report(device, with_watched_volume(device, [&](Executor& executor, const VolumeReader& volume) {
-                  return print_journals(executor, volume, json_);
-                }));
+  all->add_option("target", arguments->target, "Device, as for mount.corral, or mount point")->required();
+  all->add_flag("--json", arguments->json, "Report as JSON");
+  all->callback([arguments, &status] { status = list_journals(*arguments); });
 }
 
 }  // namespace corral

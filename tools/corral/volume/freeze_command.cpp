@@ -1,10 +1,14 @@
-#include "tools/corral/volume/freeze_command.h"
-
+// corral freeze [-t SECONDS] [--for TIME] [--json] MOUNTPOINT, corral thaw [--json] MOUNTPOINT: keeps all nodes from
+// changing a volume while its device is copied.
+#include <cstdint>
 #include <cstdio>
+#include <memory>
+#include <optional>
 
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
+#include "tools/corral/commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/input/typed_input.h"
@@ -24,45 +28,61 @@ int report_change(const std::string& target, bool json, const Result<nlohmann::j
   return status == 0 && !changed ? kAsItWas : status;
 }
 
-}  // namespace
+struct FreezeArguments {
+  std::string target;
+  std::uint32_t timeout_seconds = 60;
+  std::optional<std::uint64_t> for_seconds;  ///< then it thaws by itself
+  bool json = false;
+};
 
-FreezeCommand::FreezeCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("freeze", "Block writes on all nodes for a snapshot");
-  command->add_option("directory", target_, "Mount point")->required();
-  command->add_option("-t,--timeout", timeout_seconds_, "Seconds to wait for all nodes to quiesce (default 60)")
-      ->transform(time_in_seconds())
-      ->check(CLI::Range(1u, 86400u));
-  command
-      ->add_option("--for", for_seconds_,
-                   "Thaw automatically after this time, such as 90s, 10m or 1h (default: only by corral thaw)")
-      ->transform(time_in_seconds())
-      ->check(CLI::Range(std::uint64_t{1}, kLongestSeconds));
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
-}
-
-int FreezeCommand::run() const {
-  nlohmann::json request = {{"command", "freeze"}, {"timeout_ms", timeout_seconds_ * std::uint64_t{1000}}};
-  if (for_seconds_) request["seconds"] = *for_seconds_;
-  const Result<nlohmann::json> answer = command_mount_at(target_, request);
-  const std::string until = for_seconds_ ? fmt::format(", or for {} s", *for_seconds_) : "";
-  const int status =
-      report_change(target_, json_, answer, ("frozen: writes block on all nodes until corral thaw" + until).c_str());
-  const bool ignored = for_seconds_ && status == 0 && !answer->contains("seconds");
+int run_freeze(const FreezeArguments& arguments) {
+  nlohmann::json request = {{"command", "freeze"}, {"timeout_ms", arguments.timeout_seconds * std::uint64_t{1000}}};
+  if (arguments.for_seconds) request["seconds"] = *arguments.for_seconds;
+  const Result<nlohmann::json> answer = command_mount_at(arguments.target, request);
+  const std::string until = arguments.for_seconds ? fmt::format(", or for {} s", *arguments.for_seconds) : "";
+  const int status = report_change(arguments.target, arguments.json, answer,
+                                   ("frozen: writes block on all nodes until corral thaw" + until).c_str());
+  const bool ignored = arguments.for_seconds && status == 0 && !answer->contains("seconds");
   if (ignored)
-    fmt::print(stderr, "corral: {}: mounted by an older release, which cannot thaw automatically\n", target_);
+    fmt::print(stderr, "corral: {}: mounted by an older release, which cannot thaw automatically\n", arguments.target);
   return status;
 }
 
-ThawCommand::ThawCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("thaw", "Resume writes to a frozen volume");
-  command->add_option("directory", target_, "Mount point on any node")->required();
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
+struct ThawArguments {
+  std::string target;
+  bool json = false;
+};
+
+int run_thaw(const ThawArguments& arguments) {
+  return report_change(arguments.target, arguments.json, command_mount_at(arguments.target, {{"command", "thaw"}}),
+                       "thawed");
 }
 
-int ThawCommand::run() const {
-  return report_change(target_, json_, command_mount_at(target_, {{"command", "thaw"}}), "thawed");
+}  // namespace
+
+void add_freeze_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<FreezeArguments>();
+  CLI::App* command = app.add_subcommand("freeze", "Block writes on all nodes for a snapshot");
+  command->add_option("directory", arguments->target, "Mount point")->required();
+  command
+      ->add_option("-t,--timeout", arguments->timeout_seconds, "Seconds to wait for all nodes to quiesce (default 60)")
+      ->transform(time_in_seconds())
+      ->check(CLI::Range(1u, 86400u));
+  command
+      ->add_option("--for", arguments->for_seconds,
+                   "Thaw automatically after this time, such as 90s, 10m or 1h (default: only by corral thaw)")
+      ->transform(time_in_seconds())
+      ->check(CLI::Range(std::uint64_t{1}, kLongestSeconds));
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_freeze(*arguments); });
+}
+
+void add_thaw_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ThawArguments>();
+  CLI::App* command = app.add_subcommand("thaw", "Resume writes to a frozen volume");
+  command->add_option("directory", arguments->target, "Mount point on any node")->required();
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_thaw(*arguments); });
 }
 
 }  // namespace corral

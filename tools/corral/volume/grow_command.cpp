@@ -1,12 +1,13 @@
-#include "tools/corral/volume/grow_command.h"
-
+// corral grow [-T] [--json] MOUNTPOINT|DEVICE: makes a volume as large as its device.
 #include <cstdio>
+#include <memory>
 
 #include <fmt/format.h>
 #include <nlohmann/json.hpp>
 
 #include "base/counted.h"
 #include "tools/corral/byte_size.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/sole_mount.h"
 
@@ -30,19 +31,28 @@ void print(const std::string& target, const nlohmann::json& answer, bool dry_run
              bytes("total_blocks"));
 }
 
-}  // namespace
+struct GrowArguments {
+  std::string target;
+  bool dry_run = false;
+  bool json = false;
+};
 
-GrowCommand::GrowCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("grow", "Grow a volume to fill its device (like gfs2_grow)");
-  command->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
-  command->add_flag("-T,--test", dry_run_, "Dry run: show what would be added");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
+int run_grow(const GrowArguments& arguments) {
+  const auto answer = command_volume(arguments.target, {{"command", "grow"}, {"dry_run", arguments.dry_run}});
+  return report_answer(answer, arguments.json, [&arguments](const nlohmann::json& grown) {
+    print(arguments.target, grown, arguments.dry_run);
+  });
 }
 
-int GrowCommand::run() const {
-  const auto answer = command_volume(target_, {{"command", "grow"}, {"dry_run", dry_run_}});
-  return report_answer(answer, json_, [this](const nlohmann::json& grown) { print(target_, grown, dry_run_); });
+}  // namespace
+
+void add_grow_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<GrowArguments>();
+  CLI::App* command = app.add_subcommand("grow", "Grow a volume to fill its device (like gfs2_grow)");
+  command->add_option("target", arguments->target, "Mount point, or device of an unmounted volume")->required();
+  command->add_flag("-T,--test", arguments->dry_run, "Dry run: show what would be added");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_grow(*arguments); });
 }
 
 }  // namespace corral

@@ -1,8 +1,9 @@
-#include "tools/corral/volume/map_command.h"
-
+// corral map and corral unmap: expose files as block devices.
 #include <cerrno>
+#include <cstdint>
 #include <cstdio>
 #include <cstring>
+#include <memory>
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -14,6 +15,7 @@
 #include "base/file_descriptor.h"
 #include "base/quoted.h"
 #include "tools/corral/byte_size.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/mounted_file.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
@@ -72,41 +74,30 @@ Result<json> command_file(const std::string& path, json request) {
   return file.mount.command(request);
 }
 
-}  // namespace
+struct MapArguments {
+  std::string file;
+  std::uint64_t create_bytes = 0;
+  std::uint64_t grow_bytes = 0;
+  std::string on_loss = "error";
+  bool shared = false;
+  bool list = false;
+  bool json = false;
+};
 
-MapCommand::MapCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("map", "Expose a file as a block device");
-  command->add_option("file", file_, "A file without holes, on a volume mounted with -o map");
-  command->add_option("--create", create_bytes_, "Create the file first, with this size, such as 40G")
-      ->transform(byte_size());
-  command->add_option("--grow", grow_bytes_, "Grow a file that is mapped here to this size")
-      ->transform(byte_size())
-      ->excludes("--create");
-  command->add_flag("--shared", shared_, "Map it although another node has, for live migration");
-  command
-      ->add_option("--on-loss", on_loss_,
-                   "While this node is fenced, I/O fails (error, the default) or is queued until it rejoins (wait)")
-      ->check(CLI::IsMember({"error", "wait"}));
-  command->add_flag("--list", list_, "List the files that are mapped on this host");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status, command] {
-    if (list_ == !file_.empty()) throw CLI::ValidationError(command->get_name(), "give a file, or --list");
-    status = list_ ? list() : run();
-  });
+int run_map(const MapArguments& arguments) {
+  if (arguments.create_bytes != 0)
+    if (const Result<> created = create_file(arguments.file, arguments.create_bytes); !created)
+      return report(arguments.file, created);
+  json request{{"command", "map"}, {"shared", arguments.shared}, {"on_loss", arguments.on_loss}};
+  if (arguments.grow_bytes != 0) request = {{"command", "grow-map"}, {"size_bytes", arguments.grow_bytes}};
+  const Result<json> reply = command_file(arguments.file, request);
+  if (!reply && arguments.create_bytes != 0) unlink(arguments.file.c_str());
+  if (!reply) return report(arguments.file, std::unexpected(reply.error()));
+  return report_answer(reply, arguments.json,
+                       [](const json& mapped) { fmt::print("{}\n", mapped.value("device", "")); });
 }
 
-int MapCommand::run() const {
-  if (create_bytes_ != 0)
-    if (const Result<> created = create_file(file_, create_bytes_); !created) return report(file_, created);
-  json request{{"command", "map"}, {"shared", shared_}, {"on_loss", on_loss_}};
-  if (grow_bytes_ != 0) request = {{"command", "grow-map"}, {"size_bytes", grow_bytes_}};
-  const Result<json> reply = command_file(file_, request);
-  if (!reply && create_bytes_ != 0) unlink(file_.c_str());
-  if (!reply) return report(file_, std::unexpected(reply.error()));
-  return report_answer(reply, json_, [](const json& mapped) { fmt::print("{}\n", mapped.value("device", "")); });
-}
-
-int MapCommand::list() const {
+int list_maps(const MapArguments& arguments) {
   const Result<std::vector<CorralMount>> mounts = corral_mounts();
   if (!mounts) return report("mounts", std::unexpected(mounts.error()));
   json all = json::array();
@@ -120,7 +111,7 @@ int MapCommand::list() const {
     for (const json& map : reply->value("maps", json::array()))
       all.push_back(map);
   }
-  const int listed = report_answer(json{{"maps", all}}, json_, [&all](const json&) {
+  const int listed = report_answer(json{{"maps", all}}, arguments.json, [&all](const json&) {
     for (const json& map : all)
       fmt::print("{}  {}  {}{}\n", map.value("device", ""), describe_bytes(map.value("size_bytes", std::uint64_t{0})),
                  escaped(map.value("file", "")), map.value("waits", false) ? "  (waits)" : "");
@@ -128,17 +119,49 @@ int MapCommand::list() const {
   return listed != 0 ? listed : status;
 }
 
-UnmapCommand::UnmapCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("unmap", "Remove a block device created by corral map");
-  command->add_option("file", file_, "The file, or its device")->required();
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
+struct UnmapArguments {
+  std::string file;
+  bool json = false;
+};
+
+int run_unmap(const UnmapArguments& arguments) {
+  const Result<json> reply = command_file(arguments.file, {{"command", "unmap"}});
+  if (!reply) return report(arguments.file, std::unexpected(reply.error()));
+  return report_answer(reply, arguments.json,
+                       [&arguments](const json&) { fmt::print("{}: unmapped\n", escaped(arguments.file)); });
 }
 
-int UnmapCommand::run() const {
-  const Result<json> reply = command_file(file_, {{"command", "unmap"}});
-  if (!reply) return report(file_, std::unexpected(reply.error()));
-  return report_answer(reply, json_, [this](const json&) { fmt::print("{}: unmapped\n", escaped(file_)); });
+}  // namespace
+
+void add_map_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<MapArguments>();
+  CLI::App* command = app.add_subcommand("map", "Expose a file as a block device");
+  command->add_option("file", arguments->file, "A file without holes, on a volume mounted with -o map");
+  command->add_option("--create", arguments->create_bytes, "Create the file first, with this size, such as 40G")
+      ->transform(byte_size());
+  command->add_option("--grow", arguments->grow_bytes, "Grow a file that is mapped here to this size")
+      ->transform(byte_size())
+      ->excludes("--create");
+  command->add_flag("--shared", arguments->shared, "Map it although another node has, for live migration");
+  command
+      ->add_option("--on-loss", arguments->on_loss,
+                   "While this node is fenced, I/O fails (error, the default) or is queued until it rejoins (wait)")
+      ->check(CLI::IsMember({"error", "wait"}));
+  command->add_flag("--list", arguments->list, "List the files that are mapped on this host");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status, command] {
+    if (arguments->list == !arguments->file.empty())
+      throw CLI::ValidationError(command->get_name(), "give a file, or --list");
+    status = arguments->list ? list_maps(*arguments) : run_map(*arguments);
+  });
+}
+
+void add_unmap_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<UnmapArguments>();
+  CLI::App* command = app.add_subcommand("unmap", "Remove a block device created by corral map");
+  command->add_option("file", arguments->file, "The file, or its device")->required();
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_unmap(*arguments); });
 }
 
 }  // namespace corral

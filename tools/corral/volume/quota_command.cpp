@@ -1,18 +1,25 @@
-#include "tools/corral/volume/quota_command.h"
-
+// corral quota report|check|set|remove: how much of a volume each user, group and directory uses, and how much they
+// may.
+#include <cstdint>
 #include <cstdio>
+#include <memory>
+#include <optional>
 
 #include <fmt/format.h>
 
 #include "base/counted.h"
 #include "base/parse_number.h"
 #include "base/process/host_names.h"
+#include "fs/core/space/quota_changes.h"
 #include "fs/core/space/quota_table.h"
 #include "journal/offline/offline_transaction.h"
+#include "journal/offline/project_check.h"
 #include "tools/corral/byte_size.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/directory_quotas.h"
+#include "tools/corral/volume/quota_check.h"
 #include "tools/corral/volume/sole_mount.h"
 #include "tools/input/typed_input.h"
 
@@ -80,41 +87,19 @@ Result<> mend(SoleVolume& volume, const std::vector<JournalId>& with_changes,
                         [&](Filesystem& filesystem) { return mend_in(filesystem, differences); });
 }
 
-}  // namespace
+struct QuotaArguments {
+  std::string target;
+  std::string kind;
+  std::string account;
+  std::optional<std::uint64_t> limit;
+  std::optional<std::uint64_t> warn;
+  std::optional<std::uint64_t> inodes;
+  bool mend = false;
+  bool json = false;
+};
 
-QuotaCommand::QuotaCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("quota", "Report, set or check disk quotas");
-  command->require_subcommand(1);
-  CLI::App* report_command =
-      command->add_subcommand("report", "Show usage and limits of all users, groups and directories");
-  CLI::App* check_command = command->add_subcommand("check", "Compare the recorded usage with the actual usage");
-  CLI::App* set_command = command->add_subcommand("set", "Set the limits of a user, group or directory");
-  CLI::App* remove_command = command->add_subcommand("remove", "Remove the quota of a directory");
-  for (CLI::App* part : {report_command, set_command, remove_command})
-    part->add_option("target", target_, "Mount point, or device of an unmounted volume")->required();
-  check_command->add_option("device", target_, "Device of an unmounted volume")->required();
-  check_command->add_flag("-y,--yes", mend_, "Correct the recorded usage");
-  set_command->add_option("kind", kind_, "user, group or directory")
-      ->required()
-      ->check(CLI::IsMember({"user", "group", "directory"}));
-  set_command->add_option("who", account_, "Name or numeric ID, or the path of the directory")->required();
-  remove_command->add_option("kind", kind_, "directory")->required()->check(CLI::IsMember({"directory"}));
-  remove_command->add_option("path", account_, "Path of the directory")->required();
-  set_command->add_option("-l,--limit", limit_, "Hard limit; 0 for unlimited")->transform(byte_size());
-  set_command->add_option("-w,--warn", warn_, "Log a warning above this usage; 0 for never")->transform(byte_size());
-  set_command
-      ->add_option("-i,--inodes", inodes_, "Most inodes in a directory's tree, where 1k is 1024; 0 for unlimited")
-      ->transform(byte_size())
-      ->option_text("NUM");
-  for (CLI::App* part : {report_command, check_command, set_command})
-    part->add_flag("--json", json_, "Report as JSON");
-  report_command->callback([this, &status] { status = report(); });
-  check_command->callback([this, &status] { status = check(); });
-  set_command->callback([this, &status] { status = kind_ == "directory" ? set_directory() : set(); });
-  remove_command->callback([this, &status] { status = remove(); });
-}
-
-std::string QuotaCommand::text(const json& answer) {
+/// Formats a reply of the mount (fs/mount/console/mount_commands.h).
+std::string quota_table(const json& answer) {
   const auto block_size = answer.value("block_size", 0u);
   std::string text =
       fmt::format("{:<6} {:>10} {:<16} {:>28} {:>28} {:>28}\n", "kind", "id", "name", "used", "limit", "warn");
@@ -138,41 +123,41 @@ std::string QuotaCommand::text(const json& answer) {
   return text;
 }
 
-Result<json> QuotaCommand::ask(const json& request) const {
-  TRY(json answer, command_volume(target_, request));
+Result<json> command_quota(const QuotaArguments& arguments, const json& request) {
+  TRY(json answer, command_volume(arguments.target, request));
   // What the mount of this program's own was given says nothing of the volume.
-  if (!names_mount_point(target_)) answer.erase("quota");
+  if (!names_mount_point(arguments.target)) answer.erase("quota");
   return answer;
 }
 
-int QuotaCommand::report() const {
-  auto answer = ask({{"command", "quota-report"}});
+int report_quotas(const QuotaArguments& arguments) {
+  auto answer = command_quota(arguments, {{"command", "quota-report"}});
   if (!answer) return failed(answer.error());
   for (json& record : (*answer)["records"])
     record["name"] = name_of(record.value("kind", ""), record.value("id", 0u));
-  if (json_) {
+  if (arguments.json) {
     fmt::print("{}\n", answer->dump(2, ' ', false, json::error_handler_t::replace));
     return 0;
   }
-  fmt::print("{}", text(*answer));
+  fmt::print("{}", quota_table(*answer));
   warn_where_off(*answer);
   fmt::print("{}", directory_table(*answer));
   return 0;
 }
 
-int QuotaCommand::set_directory() const {
-  if (warn_ || (!limit_ && !inodes_)) {
-    fmt::print(
-        stderr, "corral: {}\n",
-        warn_ ? "a directory has no warning limit: leave --warn out" : "nothing to set: give --limit or --inodes");
+int set_directory_quota(const QuotaArguments& arguments) {
+  if (arguments.warn || (!arguments.limit && !arguments.inodes)) {
+    fmt::print(stderr, "corral: {}\n",
+               arguments.warn ? "a directory has no warning limit: leave --warn out"
+                              : "nothing to set: give --limit or --inodes");
     return kUsage;
   }
-  json request{{"command", "quota-set"}, {"kind", kind_}};
-  if (limit_) request["limit"] = *limit_;
-  if (inodes_) request["inodes"] = *inodes_;
-  const auto reply = command_directory(target_, account_, std::move(request));
+  json request{{"command", "quota-set"}, {"kind", arguments.kind}};
+  if (arguments.limit) request["limit"] = *arguments.limit;
+  if (arguments.inodes) request["inodes"] = *arguments.inodes;
+  const auto reply = command_directory(arguments.target, arguments.account, std::move(request));
   if (!reply) return failed(reply.error());
-  fmt::print("{}\n", json_ ? reply->dump(2) : describe_directory_limits(account_, *reply));
+  fmt::print("{}\n", arguments.json ? reply->dump(2) : describe_directory_limits(arguments.account, *reply));
   if (const auto files = reply->value("linked_outside", std::uint64_t{0}); files != 0)
     fmt::print(stderr,
                "corral: warning: files with a hard link outside the directory: {}; such a file stays in its first "
@@ -181,44 +166,51 @@ int QuotaCommand::set_directory() const {
   return 0;
 }
 
-int QuotaCommand::remove() const {
-  const auto reply = command_directory(target_, account_, {{"command", "quota-remove"}});
+int remove_directory_quota(const QuotaArguments& arguments) {
+  const auto reply = command_directory(arguments.target, arguments.account, {{"command", "quota-remove"}});
   return reply ? 0 : failed(reply.error());
 }
 
-int QuotaCommand::set() const {
-  if (inodes_) {
+int set_account_quota(const QuotaArguments& arguments) {
+  if (arguments.inodes) {
     fmt::print(stderr, "corral: only directories have an inode limit: leave --inodes out\n");
     return kUsage;
   }
-  const auto id = id_of(kind_, account_);
-  if (!id || (!limit_ && !warn_)) {
+  const auto id = id_of(arguments.kind, arguments.account);
+  if (!id || (!arguments.limit && !arguments.warn)) {
     fmt::print(stderr, "corral: {}\n", id ? "nothing to set: give --limit or --warn" : id.error().describe());
     return kUsage;
   }
-  json request{{"command", "quota-set"}, {"kind", kind_}, {"id", *id}};
-  if (limit_) request["limit"] = *limit_;
-  if (warn_) request["warn"] = *warn_;
-  const auto answer = ask(request);
+  json request{{"command", "quota-set"}, {"kind", arguments.kind}, {"id", *id}};
+  if (arguments.limit) request["limit"] = *arguments.limit;
+  if (arguments.warn) request["warn"] = *arguments.warn;
+  const auto answer = command_quota(arguments, request);
   if (!answer) return failed(answer.error());
-  if (json_) {
+  if (arguments.json) {
     fmt::print("{}\n", answer->dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
     return 0;
   }
   // Sizes are kept in blocks, rounded up.
   const auto block_size = answer->value("block_size", 0u);
-  fmt::print("{} {}: limit {}, warn {}\n", kind_, account_,
+  fmt::print("{} {}: limit {}, warn {}\n", arguments.kind, arguments.account,
              limit_text(answer->value("limit_blocks", std::uint64_t{0}), block_size),
              limit_text(answer->value("warn_blocks", std::uint64_t{0}), block_size));
   warn_where_off(*answer);
   return 0;
 }
 
-Result<QuotaCommand::Checked> QuotaCommand::check_volume() const {
-  if (names_mount_point(target_))
-    return fail(EINVAL, "{}: is mounted; unmount the volume on all nodes and give its device", target_);
-  TRY(const auto volume, SoleVolume::open(target_, !mend_));
-  if (mend_) TRY_VOID(volume->mounted({}, JournalId(0), do_nothing));  // replays journals, merges projects' changes
+struct CheckedQuotas {
+  std::uint32_t block_size = 0;
+  std::vector<QuotaDifference> differences;
+  ProjectCheck directories;
+};
+
+Result<CheckedQuotas> compare_quotas(const QuotaArguments& arguments) {
+  if (names_mount_point(arguments.target))
+    return fail(EINVAL, "{}: is mounted; unmount the volume on all nodes and give its device", arguments.target);
+  TRY(const auto volume, SoleVolume::open(arguments.target, !arguments.mend));
+  if (arguments.mend)
+    TRY_VOID(volume->mounted({}, JournalId(0), do_nothing));  // replays journals, merges projects' changes
   EventLoop& loop = volume->loop();
   TRY(const VolumeReader reader, loop.run_until_done(VolumeReader::open(volume->device())));
   TRY_VOID(loop.run_until_done(check_journals_clean(loop.executor(), reader)));
@@ -226,16 +218,16 @@ Result<QuotaCommand::Checked> QuotaCommand::check_volume() const {
   std::vector<BlockNo> unlinked;
   TRY(const QuotaUsage used, loop.run_until_done(count_usage(reader, volume->stop(), &unlinked)));
   TRY(ProjectCheck directories, loop.run_until_done(check_projects(reader, unlinked, volume->stop())));
-  Checked checked{.block_size = reader.geometry().block_size(),
-                  .differences = compare(books.recorded, used),
-                  .directories = std::move(directories)};
-  if (mend_ && !checked.differences.empty()) TRY_VOID(mend(*volume, books.with_changes, checked.differences));
-  if (mend_) TRY_VOID(repair_directories(*volume, checked.directories));
+  CheckedQuotas checked{.block_size = reader.geometry().block_size(),
+                        .differences = compare(books.recorded, used),
+                        .directories = std::move(directories)};
+  if (arguments.mend && !checked.differences.empty()) TRY_VOID(mend(*volume, books.with_changes, checked.differences));
+  if (arguments.mend) TRY_VOID(repair_directories(*volume, checked.directories));
   return checked;
 }
 
-int QuotaCommand::check() const {
-  const auto checked = check_volume();
+int check_quotas(const QuotaArguments& arguments) {
+  const auto checked = compare_quotas(arguments);
   if (!checked) return failed(checked.error());
   json list = json::array();
   for (const QuotaDifference& difference : checked->differences) {
@@ -245,21 +237,60 @@ int QuotaCommand::check() const {
                     {"name", name},
                     {"recorded_blocks", difference.recorded},
                     {"used_blocks", difference.used}});
-    if (!json_)
+    if (!arguments.json)
       fmt::print("{} {}{}: {} blocks are recorded, {} are used{}\n", kind_of(difference.id), difference.id.id,
                  name.empty() ? "" : " (" + name + ")", difference.recorded, difference.used,
-                 mend_ ? "; repaired" : "");
+                 arguments.mend ? "; repaired" : "");
   }
   json directories = directory_differences(checked->directories);
-  if (!json_) fmt::print("{}", describe_directory_differences(checked->directories, mend_));
+  if (!arguments.json) fmt::print("{}", describe_directory_differences(checked->directories, arguments.mend));
   const bool any = !list.empty() || !directories.empty();
-  if (json_)
+  if (arguments.json)
     fmt::print("{}\n", json{{"block_size", checked->block_size},
                             {"differences", std::move(list)},
                             {"directories", std::move(directories)},
-                            {"mended", mend_ && any}}
+                            {"mended", arguments.mend && any}}
                            .dump(2, ' ', true, json::error_handler_t::replace));
-  return any && !mend_ ? kWrong : 0;
+  return any && !arguments.mend ? kWrong : 0;
+}
+
+}  // namespace
+
+void add_quota_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<QuotaArguments>();
+  CLI::App* command = app.add_subcommand("quota", "Report, set or check disk quotas");
+  command->require_subcommand(1);
+  CLI::App* report_command =
+      command->add_subcommand("report", "Show usage and limits of all users, groups and directories");
+  CLI::App* check_command = command->add_subcommand("check", "Compare the recorded usage with the actual usage");
+  CLI::App* set_command = command->add_subcommand("set", "Set the limits of a user, group or directory");
+  CLI::App* remove_command = command->add_subcommand("remove", "Remove the quota of a directory");
+  for (CLI::App* part : {report_command, set_command, remove_command})
+    part->add_option("target", arguments->target, "Mount point, or device of an unmounted volume")->required();
+  check_command->add_option("device", arguments->target, "Device of an unmounted volume")->required();
+  check_command->add_flag("-y,--yes", arguments->mend, "Correct the recorded usage");
+  set_command->add_option("kind", arguments->kind, "user, group or directory")
+      ->required()
+      ->check(CLI::IsMember({"user", "group", "directory"}));
+  set_command->add_option("who", arguments->account, "Name or numeric ID, or the path of the directory")->required();
+  remove_command->add_option("kind", arguments->kind, "directory")->required()->check(CLI::IsMember({"directory"}));
+  remove_command->add_option("path", arguments->account, "Path of the directory")->required();
+  set_command->add_option("-l,--limit", arguments->limit, "Hard limit; 0 for unlimited")->transform(byte_size());
+  set_command->add_option("-w,--warn", arguments->warn, "Log a warning above this usage; 0 for never")
+      ->transform(byte_size());
+  set_command
+      ->add_option("-i,--inodes", arguments->inodes,
+                   "Most inodes in a directory's tree, where 1k is 1024; 0 for unlimited")
+      ->transform(byte_size())
+      ->option_text("NUM");
+  for (CLI::App* part : {report_command, check_command, set_command})
+    part->add_flag("--json", arguments->json, "Report as JSON");
+  report_command->callback([arguments, &status] { status = report_quotas(*arguments); });
+  check_command->callback([arguments, &status] { status = check_quotas(*arguments); });
+  set_command->callback([arguments, &status] {
+    status = arguments->kind == "directory" ? set_directory_quota(*arguments) : set_account_quota(*arguments);
+  });
+  remove_command->callback([arguments, &status] { status = remove_directory_quota(*arguments); });
 }
 
 }  // namespace corral

@@ -1,7 +1,8 @@
-#include "tools/corral/volume/replay_command.h"
-
+// corral replay [-nl] [--journal N] [--json] DEVICE: replays the journals of a volume that is not mounted.
 #include <cstdio>
 #include <map>
+#include <memory>
+#include <optional>
 #include <set>
 
 #include <fmt/format.h>
@@ -16,6 +17,7 @@
 #include "journal/offline/journals.h"
 #include "journal/offline/totals.h"
 #include "journal/offline/volume_reader.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {
@@ -150,36 +152,32 @@ void print_blocks(const OfflineReplay& one, const std::vector<BlockContents>& co
   }
 }
 
-}  // namespace
+struct ReplayArguments {
+  std::string device;
+  bool dry_run = false;
+  bool list = false;
+  bool json = false;
+  std::optional<std::uint32_t> journal;
+};
 
-ReplayCommand::ReplayCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("replay", "Replay the journals of an unmounted volume");
-  command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
-  command->add_flag("-n,--dry-run", dry_run_, "Dry run; exit status 1 if a journal is dirty");
-  command->add_option("--journal", journal_, "Only this journal (0 is the first)");
-  command->add_flag("-l,--list", list_, "List the logged blocks with type and inode (scans all inodes)");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
-}
-
-int ReplayCommand::run() const {
+int run_replay(const ReplayArguments& arguments) {
   // What the journals say is the report's; the log is for what goes wrong.
-  SystemLogSink sink("corral", json_ ? LogLevel::warning : LogLevel::info, true, false);
+  SystemLogSink sink("corral", arguments.json ? LogLevel::warning : LogLevel::info, true, false);
   EventLoop loop;
-  const cluster::Purpose purpose = dry_run_ ? cluster::Purpose::read : cluster::Purpose::write;
-  const auto opened = loop.run_until_done(cluster::open_volume(loop, device_, purpose));
+  const cluster::Purpose purpose = arguments.dry_run ? cluster::Purpose::read : cluster::Purpose::write;
+  const auto opened = loop.run_until_done(cluster::open_volume(loop, arguments.device, purpose));
   if (!opened) {
     fmt::print(stderr, "corral: {}\n", opened.error().describe());
     return kFailed;
   }
   // Only a mount can free the files that were deleted while the dead nodes had them open.
-  OfflineReplayOptions options{.dry_run = dry_run_, .only = {}, .leave_work = true};
-  if (journal_) options.only = JournalId(*journal_);
-  auto replays = loop.run_until_done(replay(loop.executor(), *opened->device, options, list_, Logger(sink)));
+  OfflineReplayOptions options{.dry_run = arguments.dry_run, .only = {}, .leave_work = true};
+  if (arguments.journal) options.only = JournalId(*arguments.journal);
+  auto replays = loop.run_until_done(replay(loop.executor(), *opened->device, options, arguments.list, Logger(sink)));
   const std::string next_step = cluster::next_step_for_copy(*opened);
   loop.run_until_done(opened->device->close());
   if (!replays) {
-    fmt::print(stderr, "corral: {}: {}\n", device_, replays.error().describe());
+    fmt::print(stderr, "corral: {}: {}\n", arguments.device, replays.error().describe());
     return kFailed;
   }
   bool dirty = false;
@@ -188,18 +186,32 @@ int ReplayCommand::run() const {
     const OfflineReplay& one = replays->journals[i];
     const auto contents = replays->contents.empty() ? std::vector<BlockContents>() : replays->contents[i];
     dirty |= !one.report.head.clean();
-    if (json_) {
+    if (arguments.json) {
       report.push_back(to_json(one));
       for (std::size_t k = 0; k < contents.size(); ++k)
         report.back()["list"].push_back(describe(one.report.plan.blocks[k], contents[k]));
     } else {
-      print(one, dry_run_);
+      print(one, arguments.dry_run);
       print_blocks(one, contents);
     }
   }
-  if (json_) fmt::print("{}\n", report.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
+  if (arguments.json) fmt::print("{}\n", report.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   if (!next_step.empty()) fmt::print(stderr, "corral: {}\n", next_step);
-  return dry_run_ && dirty ? kDirty : 0;
+  return arguments.dry_run && dirty ? kDirty : 0;
+}
+
+}  // namespace
+
+void add_replay_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ReplayArguments>();
+  CLI::App* command = app.add_subcommand("replay", "Replay the journals of an unmounted volume");
+  command->add_option("device", arguments->device, "Block device, image file or iscsi://host[:port]/target/lun")
+      ->required();
+  command->add_flag("-n,--dry-run", arguments->dry_run, "Dry run; exit status 1 if a journal is dirty");
+  command->add_option("--journal", arguments->journal, "Only this journal (0 is the first)");
+  command->add_flag("-l,--list", arguments->list, "List the logged blocks with type and inode (scans all inodes)");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_replay(*arguments); });
 }
 
 }  // namespace corral

@@ -1,6 +1,8 @@
-#include "tools/corral/volume/tune_command.h"
-
+// corral tune [-t CLUSTER:NAME] [-U UUID] [-p PROTOCOL] [--new-secret] [--accept-mapping] DEVICE: changes a volume
+// that is not mounted. corral tune --accept-device TARGET also works on a mounted one.
 #include <cstdio>
+#include <memory>
+#include <optional>
 
 #include <fmt/format.h>
 #include <uuid/uuid.h>
@@ -9,8 +11,10 @@
 #include "dlm/cluster/access/volume_gate.h"
 #include "tools/adopt/accept_mapping.h"
 #include "tools/adopt/renew_cluster.h"
+#include "tools/adopt/superblock.h"
 #include "tools/corral/cluster/fencing_session.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/outcome.h"
 #include "tools/mkfs/new_cluster.h"
 #include "tools/mkfs/options.h"
@@ -70,51 +74,47 @@ Task<Result<>> accept_device(DiskFencing& fencing, std::string device) {
   co_return Result<>{};
 }
 
-}  // namespace
+struct TuneArguments {
+  std::string device;
+  std::string lock_table;
+  std::string protocol;
+  std::string uuid;
+  bool accepts_mapping = false;
+  bool replaces_secret = false;
+  bool accepts_device = false;
+};
 
-TuneCommand::TuneCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("tune", "Change the name, UUID or lock protocol of an unmounted volume");
-  command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
-  command->add_option("-t,--lock-table", lock_table_, "CLUSTER:NAME");
-  command->add_option("-U,--uuid", uuid_, "UUID of the volume, or \"random\"");
-  command->add_option("-p,--lock-protocol", protocol_, "lock_dlm or lock_nolock")
-      ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
-  command->add_flag("--new-secret", replaces_secret_, "Replace the cluster secret");
-  command->add_flag("--accept-mapping", accepts_mapping_, "Accept the extents to which a logical volume was moved");
-  command->add_flag("--accept-device", accepts_device_, "Accept the device that a volume was copied to");
-  command->callback([this, &status] { status = run(); });
-}
-
-Result<SuperblockChange> TuneCommand::wanted() const {
+Result<SuperblockChange> wanted_change(const TuneArguments& arguments) {
   SuperblockChange change;
-  if (!lock_table_.empty()) change.lock_table = lock_table_;
-  if (!protocol_.empty()) change.lock_protocol = protocol_;
-  if (uuid_.empty()) return change;
+  if (!arguments.lock_table.empty()) change.lock_table = arguments.lock_table;
+  if (!arguments.protocol.empty()) change.lock_protocol = arguments.protocol;
+  if (arguments.uuid.empty()) return change;
   uuid_t uuid;
-  if (uuid_ == "random") {
+  if (arguments.uuid == "random") {
     uuid_generate(uuid);
-  } else if (uuid_parse(uuid_.c_str(), uuid) != 0) {
-    return fail(EINVAL, "'{}' is not a UUID", uuid_);
+  } else if (uuid_parse(arguments.uuid.c_str(), uuid) != 0) {
+    return fail(EINVAL, "'{}' is not a UUID", arguments.uuid);
   }
   change.uuid.emplace();
   std::copy_n(uuid, change.uuid->size(), change.uuid->begin());
   return change;
 }
 
-int TuneCommand::run() const {
-  if (accepts_device_) {
-    if (!lock_table_.empty() || !uuid_.empty() || !protocol_.empty() || replaces_secret_ || accepts_mapping_) {
+int run_tune(const TuneArguments& arguments) {
+  if (arguments.accepts_device) {
+    if (!arguments.lock_table.empty() || !arguments.uuid.empty() || !arguments.protocol.empty() ||
+        arguments.replaces_secret || arguments.accepts_mapping) {
       fmt::print(stderr, "corral: --accept-device cannot be combined with other changes; make them separately\n");
       return kUsage;
     }
-    const std::string device = device_behind(device_);
+    const std::string device = device_behind(arguments.device);
     return report(device, with_fencing(device, false, [&](Executor&, DiskFencing& fencing) {
                     return accept_device(fencing, device);
                   }));
   }
-  auto change = wanted();
-  if (change && !change->lock_protocol && !change->lock_table && !change->uuid && !accepts_mapping_ &&
-      !replaces_secret_)
+  auto change = wanted_change(arguments);
+  if (change && !change->lock_protocol && !change->lock_table && !change->uuid && !arguments.accepts_mapping &&
+      !arguments.replaces_secret)
     change = fail(EINVAL, "nothing to change: give -t, -U or -p, or --new-secret or --accept-mapping");
   if (!change) {
     fmt::print(stderr, "corral: {}\n", change.error().describe());
@@ -122,19 +122,38 @@ int TuneCommand::run() const {
   }
   EventLoop loop;
   const bool renews = change->uuid.has_value();
-  const auto opened = loop.run_until_done(cluster::open_volume(loop, device_, cluster::Purpose::write));
-  if (!opened) return report(device_, std::unexpected(opened.error()));
+  const auto opened = loop.run_until_done(cluster::open_volume(loop, arguments.device, cluster::Purpose::write));
+  if (!opened) return report(arguments.device, std::unexpected(opened.error()));
   const bool is_copy = !opened->copied_from.empty();
   if (renews) cluster::release_exclusive_claim(*opened);
-  const Result<> done =
-      loop.run_until_done(tune(*opened->device, *std::move(change), is_copy, accepts_mapping_, replaces_secret_));
+  const Result<> done = loop.run_until_done(
+      tune(*opened->device, *std::move(change), is_copy, arguments.accepts_mapping, arguments.replaces_secret));
   const std::string next_step = cluster::next_step_for_copy(*opened);
   loop.run_until_done(opened->device->close());
   if (done && is_copy)
     fmt::print(stderr, "corral: {}\n",
-               renews ? device_ + ": this copy now has its own cluster identity, and can be mounted beside the original"
+               renews ? arguments.device +
+                            ": this copy now has its own cluster identity, and can be mounted beside the original"
                       : next_step);
-  return report(device_, done);
+  return report(arguments.device, done);
+}
+
+}  // namespace
+
+void add_tune_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<TuneArguments>();
+  CLI::App* command = app.add_subcommand("tune", "Change the name, UUID or lock protocol of an unmounted volume");
+  command->add_option("device", arguments->device, "Block device, image file or iscsi://host[:port]/target/lun")
+      ->required();
+  command->add_option("-t,--lock-table", arguments->lock_table, "CLUSTER:NAME");
+  command->add_option("-U,--uuid", arguments->uuid, "UUID of the volume, or \"random\"");
+  command->add_option("-p,--lock-protocol", arguments->protocol, "lock_dlm or lock_nolock")
+      ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
+  command->add_flag("--new-secret", arguments->replaces_secret, "Replace the cluster secret");
+  command->add_flag("--accept-mapping", arguments->accepts_mapping,
+                    "Accept the extents to which a logical volume was moved");
+  command->add_flag("--accept-device", arguments->accepts_device, "Accept the device that a volume was copied to");
+  command->callback([arguments, &status] { status = run_tune(*arguments); });
 }
 
 }  // namespace corral

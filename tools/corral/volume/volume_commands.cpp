@@ -1,6 +1,6 @@
-#include "tools/corral/volume/volume_commands.h"
-
+// corral adopt, release and config: a volume's way into our care and out of it, and the cluster's settings.
 #include <cstdio>
+#include <memory>
 
 #include <fmt/format.h>
 #include <fmt/ranges.h>
@@ -19,6 +19,7 @@
 #include "fs/mount/options/volume_options.h"
 #include "tools/adopt/adopt.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/volume/online_change.h"
 #include "tools/mkfs/new_cluster.h"
@@ -133,94 +134,119 @@ Task<Result<>> release_and_tell(AdoptionContext context, std::string protocol) {
   co_return Result<>{};
 }
 
-}  // namespace
+struct AdoptArguments {
+  std::string device;
+  std::string lock_table;
+};
 
-AdoptCommand::AdoptCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("adopt", "Convert an unmounted GFS2 volume to a Corral cluster volume");
-  command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
-  command->add_option("-t,--lock-table", lock_table_, "CLUSTER:NAME (default: the volume's own)");
-  command->callback([this, &status] { status = run(); });
-}
-
-int AdoptCommand::run() const {
+int run_adopt(const AdoptArguments& arguments) {
   SystemLogSink sink("corral", LogLevel::warning, true, false);
-  return report(device_,
-                with_device(device_, cluster::Purpose::write, [&](EventLoop& loop, const OpenedVolume& volume) {
-                  // The cluster area of the original is written anew.
-                  if (!volume.copied_from.empty()) cluster::release_exclusive_claim(volume);
-                  return adopt_volume(context_of(loop, volume, sink), mkfs::new_cluster(device_), lock_table_);
-                }));
+  return report(
+      arguments.device,
+      with_device(arguments.device, cluster::Purpose::write, [&](EventLoop& loop, const OpenedVolume& volume) {
+        // The cluster area of the original is written anew.
+        if (!volume.copied_from.empty()) cluster::release_exclusive_claim(volume);
+        return adopt_volume(context_of(loop, volume, sink), mkfs::new_cluster(arguments.device), arguments.lock_table);
+      }));
 }
 
-ReleaseCommand::ReleaseCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("release", "Convert an unmounted volume back to kernel GFS2");
-  command->add_option("device", device_, "Block device, image file or iscsi://host[:port]/target/lun")->required();
-  command->add_option("-p,--lock-protocol", protocol_, "lock_dlm or lock_nolock")
-      ->capture_default_str()
-      ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
-  command->callback([this, &status] { status = run(); });
-}
+struct ReleaseArguments {
+  std::string device;
+  std::string protocol = "lock_dlm";
+};
 
-int ReleaseCommand::run() const {
+int run_release(const ReleaseArguments& arguments) {
   SystemLogSink sink("corral", LogLevel::warning, true, false);
-  return report(device_,
-                with_device(device_, cluster::Purpose::write, [&](EventLoop& loop, const OpenedVolume& volume) {
-                  return release_and_tell(context_of(loop, volume, sink), protocol_);
-                }));
+  return report(
+      arguments.device,
+      with_device(arguments.device, cluster::Purpose::write, [&](EventLoop& loop, const OpenedVolume& volume) {
+        return release_and_tell(context_of(loop, volume, sink), arguments.protocol);
+      }));
 }
 
-ConfigCommand::ConfigCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("config", "Show or change the cluster settings");
-  command->require_subcommand(1);
-  CLI::App* get_command = command->add_subcommand("get", "Show all settings, or the value of one");
-  get_command->add_option("target", device_, "Device, as for mount.corral, or mount point")->required();
-  get_command->add_option("name", name_, "Setting");
-  get_command->add_flag("--json", json_, "Report as JSON");
-  get_command->callback([this, &status] { status = get(); });
-  CLI::App* set_command = command->add_subcommand("set", "Change one setting");
-  set_command->add_option("target", device_, "Device, as for mount.corral, or mount point")->required();
-  set_command->add_option("name", name_, "Setting")->required();
-  set_command->add_option("value", value_, "New value")->required();
-  set_command->callback([this, &status] { status = set(); });
-}
+struct ConfigArguments {
+  std::string device;
+  std::string name;
+  std::string value;
+  bool json = false;
+};
 
-int ConfigCommand::get() const {
-  const std::string device = device_behind(device_);
+int run_config_get(const ConfigArguments& arguments) {
+  const std::string device = device_behind(arguments.device);
   return report(device, with_device(device, cluster::Purpose::look, [&](EventLoop&, const OpenedVolume& volume) {
-                  return print_settings(*volume.device, name_, json_);
+                  return print_settings(*volume.device, arguments.name, arguments.json);
                 }));
 }
 
-int ConfigCommand::set() const {
+int run_config_set(const ConfigArguments& arguments) {
   // A path may contain blanks, so only this host's files tell it from a command line.
-  if (name_ == "health-program" && value_.contains(' ') && access(value_.c_str(), X_OK) != 0)
-    return report(device_, fail(EINVAL,
-                                "health-program '{}': this host has no such program; it takes no arguments, so put "
-                                "the command into a script",
-                                value_));
-  const std::string device = device_behind(device_);
-  const auto counts_quotas = check_value(name_, value_);
+  if (arguments.name == "health-program" && arguments.value.contains(' ') && access(arguments.value.c_str(), X_OK) != 0)
+    return report(arguments.device,
+                  fail(EINVAL,
+                       "health-program '{}': this host has no such program; it takes no arguments, so put "
+                       "the command into a script",
+                       arguments.value));
+  const std::string device = device_behind(arguments.device);
+  const auto counts_quotas = check_value(arguments.name, arguments.value);
   if (!counts_quotas) return report(device, std::unexpected(counts_quotas.error()));
   std::string options_before;
   // The change reports any error.
-  if (name_ == "mount-options")
+  if (arguments.name == "mount-options")
     std::ignore = with_device(device, cluster::Purpose::look, [&](EventLoop&, const OpenedVolume& volume) {
       return read_mount_options(*volume.device, options_before);
     });
   bool is_exclusive = false;
   Result<> changed = with_device(device, cluster::Purpose::write, [&](EventLoop&, const OpenedVolume& volume) {
     is_exclusive = true;
-    return change_setting(*volume.device, name_, value_);
+    return change_setting(*volume.device, arguments.name, arguments.value);
   });
-  if (!is_exclusive && changed.error().code() == EBUSY && cluster::can_change_online(name_))
-    changed = change_setting_online(device, name_, value_, changed.error());
-  if (changed && !options_before.empty()) tell_dropped_options(options_before, value_);
+  if (!is_exclusive && changed.error().code() == EBUSY && cluster::can_change_online(arguments.name))
+    changed = change_setting_online(device, arguments.name, arguments.value, changed.error());
+  if (changed && !options_before.empty()) tell_dropped_options(options_before, arguments.value);
   if (changed && *counts_quotas)
     fmt::print(
         "Files that were written without quotas are not counted. If there are any, unmount the volume everywhere, and "
         "run: corral quota check -y {}\n",
         device);
   return report(device, changed);
+}
+
+}  // namespace
+
+void add_adopt_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<AdoptArguments>();
+  CLI::App* command = app.add_subcommand("adopt", "Convert an unmounted GFS2 volume to a Corral cluster volume");
+  command->add_option("device", arguments->device, "Block device, image file or iscsi://host[:port]/target/lun")
+      ->required();
+  command->add_option("-t,--lock-table", arguments->lock_table, "CLUSTER:NAME (default: the volume's own)");
+  command->callback([arguments, &status] { status = run_adopt(*arguments); });
+}
+
+void add_release_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ReleaseArguments>();
+  CLI::App* command = app.add_subcommand("release", "Convert an unmounted volume back to kernel GFS2");
+  command->add_option("device", arguments->device, "Block device, image file or iscsi://host[:port]/target/lun")
+      ->required();
+  command->add_option("-p,--lock-protocol", arguments->protocol, "lock_dlm or lock_nolock")
+      ->capture_default_str()
+      ->check(CLI::IsMember({"lock_dlm", "lock_nolock"}));
+  command->callback([arguments, &status] { status = run_release(*arguments); });
+}
+
+void add_config_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ConfigArguments>();
+  CLI::App* command = app.add_subcommand("config", "Show or change the cluster settings");
+  command->require_subcommand(1);
+  CLI::App* get_command = command->add_subcommand("get", "Show all settings, or the value of one");
+  get_command->add_option("target", arguments->device, "Device, as for mount.corral, or mount point")->required();
+  get_command->add_option("name", arguments->name, "Setting");
+  get_command->add_flag("--json", arguments->json, "Report as JSON");
+  get_command->callback([arguments, &status] { status = run_config_get(*arguments); });
+  CLI::App* set_command = command->add_subcommand("set", "Change one setting");
+  set_command->add_option("target", arguments->device, "Device, as for mount.corral, or mount point")->required();
+  set_command->add_option("name", arguments->name, "Setting")->required();
+  set_command->add_option("value", arguments->value, "New value")->required();
+  set_command->callback([arguments, &status] { status = run_config_set(*arguments); });
 }
 
 }  // namespace corral

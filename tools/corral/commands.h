@@ -1,0 +1,40 @@
+/// The subcommands of inspect/ and volume/. Each function adds one to the program. When that subcommand has run, it
+/// sets `status` to 0, to kUsage or kFailed (outcome.h), or to a value that is named here. `status` outlives the parse.
+#pragma once
+
+#include <CLI/CLI.hpp>
+
+namespace corral {
+
+/// 5: the disk did not reply in time.
+void add_df_command(CLI::App& app, int& status);
+void add_dump_command(CLI::App& app, int& status);
+void add_journals_command(CLI::App& app, int& status);
+/// 1: the image was saved, but not all could be read. 2: the user declined. 5: the disk did not reply in time.
+void add_image_command(CLI::App& app, int& status);
+/// Fails if any file could not be examined.
+void add_extents_command(CLI::App& app, int& status);
+
+/// A failure leaves the volume as it was.
+void add_adopt_command(CLI::App& app, int& status);
+void add_release_command(CLI::App& app, int& status);
+void add_config_command(CLI::App& app, int& status);
+void add_tune_command(CLI::App& app, int& status);
+void add_journal_addition_command(CLI::App& journals, int& status);
+
+/// A failure may leave the work half done, and a second run completes it.
+void add_grow_command(CLI::App& app, int& status);
+void add_trim_command(CLI::App& app, int& status);
+
+/// 1: the volume was in that state already.
+void add_freeze_command(CLI::App& app, int& status);
+void add_thaw_command(CLI::App& app, int& status);
+
+void add_map_command(CLI::App& app, int& status);
+void add_unmap_command(CLI::App& app, int& status);
+/// 1: a check without -y found wrong usage.
+void add_quota_command(CLI::App& app, int& status);
+/// 1: a dry run found a dirty journal.
+void add_replay_command(CLI::App& app, int& status);
+
+}  // namespace corral
