@@ -9,21 +9,10 @@
 #include <fmt/format.h>
 
 #include "dlm/cluster/program_version.h"
-#include "tools/corral/cluster/doctor_command.h"
-#include "tools/corral/cluster/events_command.h"
-#include "tools/corral/cluster/fence_command.h"
-#include "tools/corral/cluster/locks_command.h"
-#include "tools/corral/cluster/lost_command.h"
-#include "tools/corral/cluster/node_command.h"
-#include "tools/corral/cluster/qualify_command.h"
 #include "tools/corral/cluster/service_command.h"
-#include "tools/corral/cluster/status_command.h"
-#include "tools/corral/cluster/top_command.h"
-#include "tools/corral/cluster/upgrade_command.h"
 #include "tools/corral/commands.h"
 #include "tools/corral/help_formatter.h"
 #include "tools/corral/outcome.h"
-#include "tools/corral/volume/scrub_command.h"
 #include "tools/input/standard_output.h"
 #include "tools/input/typed_input.h"
 
@@ -35,18 +24,18 @@ int run_command(int argc, char** argv) {
   app.set_version_flag("--version,-V", corral::cluster::program_version("corral"));
   app.require_subcommand(1);
   int status = 0;
-  corral::StatusCommand cluster_status(app, status);
-  corral::LocksCommand locks(app, status);
-  corral::TopCommand top(app, status);
-  corral::EventsCommand events(app, status);
-  corral::LostCommand lost(app, status);
+  corral::add_status_command(app, status);
+  corral::add_locks_command(app, status);
+  corral::add_top_command(app, status);
+  corral::add_events_command(app, status);
+  corral::add_lost_command(app, status);
   corral::add_df_command(app, status);
   corral::add_extents_command(app, status);
   corral::add_journals_command(app, status);
   corral::add_journal_addition_command(*app.get_subcommand("journals"), status);
   corral::add_dump_command(app, status);
   corral::add_image_command(app, status);
-  corral::ScrubCommand scrub(app, status);
+  corral::add_scrub_command(app, status);
   corral::add_trim_command(app, status);
   corral::add_quota_command(app, status);
   corral::add_grow_command(app, status);
@@ -59,12 +48,12 @@ int run_command(int argc, char** argv) {
   corral::add_release_command(app, status);
   corral::add_tune_command(app, status);
   corral::add_config_command(app, status);
-  corral::FenceCommand fence(app, status);
-  corral::NodeCommand node(app, status);
+  corral::add_fence_command(app, status);
+  corral::add_node_command(app, status);
   corral::ServiceCommand service(app, status);
-  corral::UpgradeCommand upgrade(app, status);
-  corral::DoctorCommand doctor(app, status);
-  corral::QualifyCommand qualify(app, status);
+  corral::add_upgrade_command(app, status);
+  corral::add_doctor_command(app, status);
+  corral::add_qualify_command(app, status);
   corral::normalize_input(app);
   app.failure_message(corral::explain_usage_error);
   std::vector<const char*> words(argv, argv + argc);

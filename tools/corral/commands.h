@@ -1,10 +1,29 @@
-/// The subcommands of inspect/ and volume/. Each function adds one to the program. When that subcommand has run, it
+/// The subcommands. Each function adds one to the program. When that subcommand has run, it
 /// sets `status` to 0, to kUsage or kFailed (outcome.h), or to a value that is named here. `status` outlives the parse.
 #pragma once
 
 #include <CLI/CLI.hpp>
 
 namespace corral {
+
+/// See status_exit (cluster/status_report.h). Of several mounts, the first that is not healthy decides.
+void add_status_command(CLI::App& app, int& status);
+void add_locks_command(CLI::App& app, int& status);
+void add_top_command(CLI::App& app, int& status);
+void add_events_command(CLI::App& app, int& status);
+void add_lost_command(CLI::App& app, int& status);
+/// 1: the disk has stale keys, or none although nodes are registered in the cluster area.
+void add_fence_command(CLI::App& app, int& status);
+/// 1: an expulsion is recorded, but the node is not out yet. 5: a disk or a mount did not reply in time.
+void add_node_command(CLI::App& app, int& status);
+/// Fails unless every mount runs the new program.
+void add_upgrade_command(CLI::App& app, int& status);
+/// 1: there are warnings. 3: there are problems.
+void add_doctor_command(CLI::App& app, int& status);
+/// 1: the test is incomplete, or the storage is safe with warnings. 3: it is unsafe.
+void add_qualify_command(CLI::App& app, int& status);
+/// As for fsck: 1 repaired, 4 damaged.
+void add_scrub_command(CLI::App& app, int& status);
 
 /// 5: the disk did not reply in time.
 void add_df_command(CLI::App& app, int& status);

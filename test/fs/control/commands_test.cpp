@@ -22,7 +22,7 @@ TEST_CASE("locks are told with names of nodes, and the holders that are in the w
        "ranges": [{"slot": 0, "owner": 1, "process": 31, "mode": "write", "first": 0, "last": 9, "waiting": true,
                    "for_ms": 500, "waits_for": [{"slot": 1, "owner": 3}]}]}],
     "glocks_waited_for": ["inode 5: waited for"]})");
-  CHECK(LocksCommand::text(decode<reports::Locks>(answer).value()) ==
+  CHECK(locks_text(decode<reports::Locks>(answer).value()) ==
         "inode 32860 (glock), master alpha, blocked until the journal of node 2 is replayed\n"
         "    beta                 has EX\n"
         "    alpha                wants PR, for 1.234 s, behind beta\n"
@@ -30,7 +30,7 @@ TEST_CASE("locks are told with names of nodes, and the holders that are in the w
         "    alpha                process 31 wants write lock on bytes 0 to 9, for 0.500 s, behind beta\n"
         "Glocks of this mount that are changing state:\n"
         "    inode 5: waited for\n");
-  CHECK(LocksCommand::text({}) == "This node sees no contended locks.\n");
+  CHECK(locks_text({}) == "This node sees no contended locks.\n");
 }
 
 TEST_CASE("rates are of the time between two answers") {
@@ -41,7 +41,7 @@ TEST_CASE("rates are of the time between two answers") {
                  "WRITE": {"count": 2, "total_us": 8, "latency_log2_us": [0, 0, 0, 2]}},
     "glocks": {"hits": 25, "held": 3}, "journal": {"flushes": 6}})");
   const std::string text =
-      TopCommand::text("/mydata", decode<reports::Counters>(before).value(), decode<reports::Counters>(after).value());
+      rates_text("/mydata", decode<reports::Counters>(before).value(), decode<reports::Counters>(after).value());
   INFO(text);
   CHECK(text.starts_with("/mydata: 4 requests in flight, read 2.0 MiB/s, written 0.0 MiB/s, 1.0 errors/s\n"));
   CHECK(text.find("Glocks   3 in memory; per s: 10.0 hits, 0.0 waits") != std::string::npos);

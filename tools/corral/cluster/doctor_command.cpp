@@ -1,5 +1,4 @@
-#include "tools/corral/cluster/doctor_command.h"
-
+// corral doctor [--json] [--report FILE] DEVICE|MOUNTPOINT: what makes a node fail later, and what to do about it.
 #include <algorithm>
 #include <cstdio>
 #include <optional>
@@ -17,6 +16,7 @@
 #include "tools/corral/cluster/doctor_report.h"
 #include "tools/corral/cluster/service_client.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/report_file.h"
@@ -251,27 +251,37 @@ int exit_code(Severity worst) {
   return worst == Severity::warning ? kWarnings : 0;
 }
 
-}  // namespace
+struct DoctorArguments {
+  std::string target;
+  std::string report;
+  bool json = false;
+  bool quiet = false;
+};
 
-DoctorCommand::DoctorCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("doctor", "Check the host, disk and network for problems");
-  command->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  command->add_flag("-q,--quiet", quiet_, "Print only warnings and problems");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->add_option("--report", report_, "Also write what a bug report needs to this file");
-  command->callback([this, &status] { status = run(); });
-}
-
-int DoctorCommand::run() const {
-  const std::string device = device_behind(target_);
+int run_doctor(const DoctorArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
   const Findings findings = examine(device);
   const json found = {{"device", device}, {"worst", name_of(findings.worst())}, {"findings", findings.all()}};
   // With "-" the report takes the place of the findings.
-  if (report_ != "-" && json_) fmt::print("{}\n", found.dump(2, ' ', true, json::error_handler_t::replace));
-  if (report_ != "-" && !json_) print(findings, quiet_);
-  if (!report_.empty())
-    if (const Result<> written = write_bug_report(report_, found, device); !written) return report(report_, written);
+  if (arguments.report != "-" && arguments.json)
+    fmt::print("{}\n", found.dump(2, ' ', true, json::error_handler_t::replace));
+  if (arguments.report != "-" && !arguments.json) print(findings, arguments.quiet);
+  if (!arguments.report.empty())
+    if (const Result<> written = write_bug_report(arguments.report, found, device); !written)
+      return report(arguments.report, written);
   return exit_code(findings.worst());
+}
+
+}  // namespace
+
+void add_doctor_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<DoctorArguments>();
+  CLI::App* command = app.add_subcommand("doctor", "Check the host, disk and network for problems");
+  command->add_option("target", arguments->target, "Device, as for mount.corral, or mount point")->required();
+  command->add_flag("-q,--quiet", arguments->quiet, "Print only warnings and problems");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->add_option("--report", arguments->report, "Also write what a bug report needs to this file");
+  command->callback([arguments, &status] { status = run_doctor(*arguments); });
 }
 
 }  // namespace corral

@@ -1,5 +1,4 @@
-#include "tools/corral/cluster/events_command.h"
-
+// corral events [--json] [MOUNTPOINT]: shows recent cluster events.
 #include <cstdio>
 #include <vector>
 
@@ -7,6 +6,7 @@
 #include <fmt/format.h>
 
 #include "fs/control/reports/status.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/text_table.h"
@@ -30,19 +30,25 @@ void print_events(const reports::Events& reply) {
   fmt::print("{}", text_table(rows));
 }
 
-}  // namespace
+struct EventsArguments {
+  std::string directory;
+  bool json = false;
+};
 
-EventsCommand::EventsCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("events", "Show recent cluster events");
-  command->add_option("directory", directory_, "Mount point, if this host has several");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
+int run_events(const EventsArguments& arguments) {
+  const auto mount = mount_at_or_only(arguments.directory, "specify one");
+  const auto reply = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
+  return report_answer(reply_as<reports::Events>(reply), arguments.json, print_events);
 }
 
-int EventsCommand::run() const {
-  const auto mount = mount_at_or_only(directory_, "specify one");
-  const auto reply = mount ? mount->ask({{"command", "events"}}) : std::unexpected(mount.error());
-  return report_answer(reply_as<reports::Events>(reply), json_, print_events);
+}  // namespace
+
+void add_events_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<EventsArguments>();
+  CLI::App* command = app.add_subcommand("events", "Show recent cluster events");
+  command->add_option("directory", arguments->directory, "Mount point, if this host has several");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_events(*arguments); });
 }
 
 }  // namespace corral

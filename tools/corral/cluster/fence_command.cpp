@@ -1,5 +1,5 @@
-#include "tools/corral/cluster/fence_command.h"
-
+// corral fence status|node|clear|ack: what keeps dead nodes from writing to a disk, seen from the disk alone. No mount
+// is asked, and none needs to live.
 #include <algorithm>
 #include <cstdio>
 
@@ -8,6 +8,7 @@
 
 #include "tools/corral/cluster/fencing_session.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/confirmation.h"
 #include "tools/corral/outcome.h"
 
@@ -143,47 +144,28 @@ Task<Result<>> confirm_and_acknowledge(DiskFencing& fencing, std::string device,
   co_return Result<>{};
 }
 
-}  // namespace
+struct FenceArguments {
+  std::string target;
+  std::string node;
+  bool json = false;
+  bool stale = false;
+  bool sure = false;
+};
 
-FenceCommand::FenceCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("fence", "Show reservation keys, or fence a node");
-  command->require_subcommand(1);
-  const auto with_target = [this](CLI::App* one) {
-    one->add_option("target", target_, "Device, as for mount.corral, or mount point")->required();
-  };
-  CLI::App* show_command = command->add_subcommand("status", "Show the registered keys and their nodes");
-  with_target(show_command);
-  show_command->add_flag("--json", json_, "Report as JSON");
-  show_command->callback([this, &status] { status = show(); });
-  CLI::App* node_command = command->add_subcommand("node", "Fence a node now");
-  with_target(node_command);
-  node_command->add_option("node", node_, "Node name")->required();
-  node_command->callback([this, &status] { status = fence(); });
-  CLI::App* clear_command = command->add_subcommand("clear", "Remove stale keys");
-  clear_command->add_flag("--stale", stale_, "Remove only keys that belong to no node (required)")->required();
-  with_target(clear_command);
-  clear_command->callback([this, &status] { status = clear(); });
-  CLI::App* ack_command = command->add_subcommand("ack", "Confirm that a dead node is fenced");
-  with_target(ack_command);
-  ack_command->add_option("node", node_, "Node name")->required();
-  ack_command->add_flag("-y,--yes", sure_, "Do not ask for confirmation");
-  ack_command->callback([this, &status] { status = acknowledge(); });
-}
-
-int FenceCommand::acknowledge() const {
-  const std::string device = device_behind(target_);
+int run_fence_ack(const FenceArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
   return report(device, with_fencing(device, false, [&](Executor&, DiskFencing& fencing) {
-                  return confirm_and_acknowledge(fencing, device, node_, sure_);
+                  return confirm_and_acknowledge(fencing, device, arguments.node, arguments.sure);
                 }));
 }
 
-int FenceCommand::show() const {
-  const std::string device = device_behind(target_);
+int show_fencing(const FenceArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
   FencingState state;
   const Result<> result =
       with_fencing(device, true, [&state](Executor&, DiskFencing& fencing) { return read_into(fencing, state); });
   if (!result) return report(device, result);
-  if (json_)
+  if (arguments.json)
     fmt::print("{}\n", json_of(state).dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
   else
     print(state);
@@ -191,16 +173,46 @@ int FenceCommand::show() const {
   return stale || !state.unregistered.empty() ? kStale : 0;
 }
 
-int FenceCommand::fence() const {
-  const std::string device = device_behind(target_);
-  return report(device,
-                with_fencing(device, false, [this](Executor&, DiskFencing& fencing) { return fencing.fence(node_); }));
+int run_fence_node(const FenceArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
+  return report(device, with_fencing(device, false, [&arguments](Executor&, DiskFencing& fencing) {
+                  return fencing.fence(arguments.node);
+                }));
 }
 
-int FenceCommand::clear() const {
-  const std::string device = device_behind(target_);
+int run_fence_clear(const FenceArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
   return report(device,
                 with_fencing(device, false, [](Executor&, DiskFencing& fencing) { return clear_and_tell(fencing); }));
+}
+
+}  // namespace
+
+void add_fence_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<FenceArguments>();
+  CLI::App* command = app.add_subcommand("fence", "Show reservation keys, or fence a node");
+  command->require_subcommand(1);
+  const auto with_target = [arguments](CLI::App* one) {
+    one->add_option("target", arguments->target, "Device, as for mount.corral, or mount point")->required();
+  };
+  CLI::App* show_command = command->add_subcommand("status", "Show the registered keys and their nodes");
+  with_target(show_command);
+  show_command->add_flag("--json", arguments->json, "Report as JSON");
+  show_command->callback([arguments, &status] { status = show_fencing(*arguments); });
+  CLI::App* node_command = command->add_subcommand("node", "Fence a node now");
+  with_target(node_command);
+  node_command->add_option("node", arguments->node, "Node name")->required();
+  node_command->callback([arguments, &status] { status = run_fence_node(*arguments); });
+  CLI::App* clear_command = command->add_subcommand("clear", "Remove stale keys");
+  clear_command->add_flag("--stale", arguments->stale, "Remove only keys that belong to no node (required)")
+      ->required();
+  with_target(clear_command);
+  clear_command->callback([arguments, &status] { status = run_fence_clear(*arguments); });
+  CLI::App* ack_command = command->add_subcommand("ack", "Confirm that a dead node is fenced");
+  with_target(ack_command);
+  ack_command->add_option("node", arguments->node, "Node name")->required();
+  ack_command->add_flag("-y,--yes", arguments->sure, "Do not ask for confirmation");
+  ack_command->callback([arguments, &status] { status = run_fence_ack(*arguments); });
 }
 
 }  // namespace corral

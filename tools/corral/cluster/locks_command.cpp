@@ -9,6 +9,7 @@
 #include "fs/mount/insight/cluster_activity.h"
 #include "journal/offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/insight/lock_waits.h"
 #include "tools/corral/outcome.h"
 
@@ -96,20 +97,38 @@ class Lines {
   std::map<std::string, std::string> names_;
 };
 
-}  // namespace
+struct LocksArguments {
+  std::string directory;
+  bool all = false;
+  bool cluster = false;
+  bool paths = false;
+  bool json = false;
+};
 
-LocksCommand::LocksCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("locks", "Show contended locks, with holders and waiters");
-  command->add_option("directory", directory_, "Mount point")->required();
-  CLI::Option* all = command->add_flag("-a,--all", all_, "Include uncontended locks");
-  command->add_flag("-c,--cluster", cluster_, "Show the waiting processes of all nodes, with paths and holders")
-      ->excludes(all);
-  command->add_flag("-p,--paths", paths_, "Resolve inodes to paths by scanning the directories (slow)");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->callback([this, &status] { status = run(); });
+int run_locks(const LocksArguments& arguments) {
+  auto mount = mount_at(arguments.directory);
+  if (arguments.cluster)
+    return report_answer(mount ? ask_lock_waits(*mount) : std::unexpected(mount.error()), arguments.json,
+                         [](const reports::ClusterLocks& report) { fmt::print("{}", lock_waits_text(report)); });
+  auto answer = reply_as<reports::Locks>(mount ? mount->ask({{"command", "locks"}, {"all", arguments.all}})
+                                               : std::unexpected(mount.error()));
+  if (!answer) {
+    fmt::print(stderr, "corral: {}\n", answer.error().describe());
+    return kFailed;
+  }
+  if (const Result<> found = arguments.paths ? add_paths(arguments.directory, *answer) : Result<>{}; !found)
+    fmt::print(stderr, "corral: cannot resolve paths: {}\n", found.error().describe());
+  if (arguments.json) {
+    fmt::print("{}\n", json(*answer).dump(2, ' ', false, json::error_handler_t::replace));
+  } else {
+    fmt::print("{}", locks_text(*answer));
+  }
+  return 0;
 }
 
-std::string LocksCommand::text(const reports::Locks& answer) {
+}  // namespace
+
+std::string locks_text(const reports::Locks& answer) {
   const Lines lines(answer);
   std::string text;
   for (const reports::Resource& resource : answer.resources)
@@ -130,25 +149,17 @@ std::string LocksCommand::text(const reports::Locks& answer) {
   return text;
 }
 
-int LocksCommand::run() const {
-  auto mount = mount_at(directory_);
-  if (cluster_)
-    return report_answer(mount ? ask_lock_waits(*mount) : std::unexpected(mount.error()), json_,
-                         [](const reports::ClusterLocks& report) { fmt::print("{}", lock_waits_text(report)); });
-  auto answer = reply_as<reports::Locks>(mount ? mount->ask({{"command", "locks"}, {"all", all_}})
-                                               : std::unexpected(mount.error()));
-  if (!answer) {
-    fmt::print(stderr, "corral: {}\n", answer.error().describe());
-    return kFailed;
-  }
-  if (const Result<> found = paths_ ? add_paths(directory_, *answer) : Result<>{}; !found)
-    fmt::print(stderr, "corral: cannot resolve paths: {}\n", found.error().describe());
-  if (json_) {
-    fmt::print("{}\n", json(*answer).dump(2, ' ', false, json::error_handler_t::replace));
-  } else {
-    fmt::print("{}", text(*answer));
-  }
-  return 0;
+void add_locks_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<LocksArguments>();
+  CLI::App* command = app.add_subcommand("locks", "Show contended locks, with holders and waiters");
+  command->add_option("directory", arguments->directory, "Mount point")->required();
+  CLI::Option* all = command->add_flag("-a,--all", arguments->all, "Include uncontended locks");
+  command
+      ->add_flag("-c,--cluster", arguments->cluster, "Show the waiting processes of all nodes, with paths and holders")
+      ->excludes(all);
+  command->add_flag("-p,--paths", arguments->paths, "Resolve inodes to paths by scanning the directories (slow)");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_locks(*arguments); });
 }
 
 }  // namespace corral

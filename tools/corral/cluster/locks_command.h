@@ -3,28 +3,10 @@
 
 #include <string>
 
-#include <CLI/CLI.hpp>
-
 #include "fs/control/reports/locks.h"
 
 namespace corral {
 
-/// Adds itself to the program; sets `status` when it has run: 0 done, 8 the mount could not be asked.
-class LocksCommand {
- public:
-  LocksCommand(CLI::App& app, int& status);
-  LocksCommand(const LocksCommand&) = delete;
-  LocksCommand& operator=(const LocksCommand&) = delete;
-
-  static std::string text(const reports::Locks& answer);
-
- private:
-  int run() const;
-  std::string directory_;
-  bool all_ = false;
-  bool cluster_ = false;
-  bool paths_ = false;
-  bool json_ = false;
-};
+std::string locks_text(const reports::Locks& answer);
 
 }  // namespace corral

@@ -1,10 +1,10 @@
-#include "tools/corral/cluster/lost_command.h"
-
+// corral lost [--json] [--no-paths] [--clear] [MOUNTPOINT]: lists the files that may have lost changes on this node.
 #include <algorithm>
 
 #include "base/quoted.h"
 #include "journal/offline/find_paths.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/text_table.h"
@@ -87,33 +87,41 @@ void print_lost_files(const Losses& reply) {
   fmt::print("Earlier losses are unknown: the record ends with a reboot or a power failure.\n");
 }
 
-}  // namespace
+struct LostArguments {
+  std::string directory;
+  bool json = false;
+  bool without_paths = false;
+  bool clears = false;
+};
 
-LostCommand::LostCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("lost", "List the files that may have lost changes");
-  command->add_option("directory", directory_, "Mount point, if this host has several");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->add_flag("--no-paths", without_paths_, "Do not read the volume's directories to find the paths");
-  command->add_flag("--clear", clears_, "Accept the losses: empty the list, so that fsync no longer fails");
-  command->callback([this, &status] { status = run(); });
-}
-
-int LostCommand::run() const {
-  const auto mount = mount_at_or_only(directory_, "specify one");
-  if (!mount) return report_answer(std::unexpected(mount.error()), json_, {});
-  if (clears_)
+int run_lost(const LostArguments& arguments) {
+  const auto mount = mount_at_or_only(arguments.directory, "specify one");
+  if (!mount) return report_answer(std::unexpected(mount.error()), arguments.json, {});
+  if (arguments.clears)
     return report_answer(
-        reply_as<Losses>(mount->ask(reports::LossRequest{.clear = true})), json_,
+        reply_as<Losses>(mount->ask(reports::LossRequest{.clear = true})), arguments.json,
         [](const Losses& reply) { fmt::print("Cleared the record of lost changes. Files in it: {}\n", reply.files); });
   Result<Losses> reply = ask_for_lost_files(*mount);
-  if (reply && !without_paths_ && !reply->list->empty()) {
+  if (reply && !arguments.without_paths && !reply->list->empty()) {
     const bool is_replayed = has_committed(*mount);
     const Result<> found = with_watched_volume(
         device_behind(mount->directory),
         [&](Executor&, const VolumeReader& volume) { return add_lost_paths(volume, *reply->list, is_replayed); });
     if (!found) reply = std::unexpected(found.error().within("cannot find the paths (try --no-paths)"));
   }
-  return report_answer(reply, json_, print_lost_files);
+  return report_answer(reply, arguments.json, print_lost_files);
+}
+
+}  // namespace
+
+void add_lost_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<LostArguments>();
+  CLI::App* command = app.add_subcommand("lost", "List the files that may have lost changes");
+  command->add_option("directory", arguments->directory, "Mount point, if this host has several");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->add_flag("--no-paths", arguments->without_paths, "Do not read the volume's directories to find the paths");
+  command->add_flag("--clear", arguments->clears, "Accept the losses: empty the list, so that fsync no longer fails");
+  command->callback([arguments, &status] { status = run_lost(*arguments); });
 }
 
 }  // namespace corral

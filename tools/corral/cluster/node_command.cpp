@@ -1,5 +1,4 @@
-#include "tools/corral/cluster/node_command.h"
-
+// corral node list|leave|expel|admit: the nodes of a cluster, one by one.
 #include <algorithm>
 #include <cstdio>
 
@@ -12,6 +11,7 @@
 #include "tools/corral/cluster/fencing_session.h"
 #include "tools/corral/cluster/status_report.h"
 #include "tools/corral/cluster/watched_volume.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/confirmation.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/seconds.h"
@@ -201,81 +201,96 @@ Task<Result<>> expel_and_wait(Executor& executor, DiskFencing& fencing, Expulsio
   }
 }
 
+struct NodeArguments {
+  std::string target;  ///< device or mount point
+  std::string node;
+  bool json = false;
+  bool sure = false;
+  bool force = false;
+  double timeout_seconds = 120;
+};
+
+int run_node_list(const NodeArguments& arguments) {
+  return report_of_nodes(arguments.target,
+                         with_watched_volume(device_behind(arguments.target),
+                                             [&arguments](Executor& executor, const VolumeReader& volume) {
+                                               return look_and_show(executor, volume, arguments.json);
+                                             }));
+}
+
+int run_node_leave(const NodeArguments& arguments) {
+  const auto mount = mount_at_or_only(arguments.target, "specify which one is to leave");
+  if (!mount)
+    return report_of_nodes(arguments.target.empty() ? "node leave" : arguments.target, std::unexpected(mount.error()));
+  const auto limit = seconds(arguments.timeout_seconds);
+  const FileDescriptor process = process_of(*mount);
+  // Its services may use it. An error: it runs none.
+  if (process) [[maybe_unused]]
+    const auto ended = mount->command(reports::ServiceRequest{.leave = true});
+  Result<> left = arguments.force ? unmount_by_force(process, *mount, limit) : unmount_within(mount->directory, limit);
+  if (!left && left.error().code() == EBUSY) [[maybe_unused]]
+    const auto begun = mount->ask(reports::ServiceRequest{.stay = true});
+  if (left && !arguments.force) left = wait_for_end(process, *mount, limit);
+  if (left) fmt::print("{} is unmounted; this node has left the cluster of {}\n", mount->directory, mount->device);
+  return report_of_nodes(mount->directory, left);
+}
+
+int run_node_expel(const NodeArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
+  const auto limit = seconds(arguments.timeout_seconds);
+  bool is_out = false;
+  const int code = report_of_nodes(
+      arguments.target, with_fencing(device, false, [&](Executor& executor, DiskFencing& fencing) {
+        return expel_and_wait(executor, fencing, {device, arguments.node, arguments.sure, limit}, is_out);
+      }));
+  return code == 0 && !is_out ? kNotYet : code;
+}
+
+int run_node_admit(const NodeArguments& arguments) {
+  const std::string device = device_behind(arguments.target);
+  const Result<> done = with_fencing(
+      device, false, [&arguments](Executor&, DiskFencing& fencing) { return fencing.let_in(arguments.node); });
+  if (done) note_in_syslog(device, "an operator has admitted node {}", arguments.node);
+  return report_of_nodes(arguments.target, done);
+}
+
 }  // namespace
 
-NodeCommand::NodeCommand(CLI::App& app, int& status) {
+void add_node_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<NodeArguments>();
   CLI::App* command = app.add_subcommand("node", "List, remove, expel or admit nodes");
   command->require_subcommand(1);
-  const auto with_target = [this](CLI::App* one) {
-    one->add_option("target", target_, "Device or mount point")->required();
+  const auto with_target = [arguments](CLI::App* one) {
+    one->add_option("target", arguments->target, "Device or mount point")->required();
   };
-  const auto with_node = [this](CLI::App* one) { one->add_option("node", node_, "Node name")->required(); };
-  const auto with_timeout = [this](CLI::App* one) {
-    one->add_option("--timeout", timeout_seconds_, "Timeout in seconds")
+  const auto with_node = [arguments](CLI::App* one) {
+    one->add_option("node", arguments->node, "Node name")->required();
+  };
+  const auto with_timeout = [arguments](CLI::App* one) {
+    one->add_option("--timeout", arguments->timeout_seconds, "Timeout in seconds")
         ->transform(time_in_seconds())
         ->capture_default_str()
         ->check(CLI::Range(0.1, 3600.0));
   };
   CLI::App* list_command = command->add_subcommand("list", "List the nodes recorded on the disk");
   with_target(list_command);
-  list_command->add_flag("--json", json_, "Report as JSON");
-  list_command->callback([this, &status] { status = list(); });
+  list_command->add_flag("--json", arguments->json, "Report as JSON");
+  list_command->callback([arguments, &status] { status = run_node_list(*arguments); });
   CLI::App* leave_command = command->add_subcommand("leave", "Unmount here, and leave the cluster cleanly");
-  leave_command->add_option("mountpoint", target_, "Mount point (default: this host's only Corral mount)");
-  leave_command->add_flag("--force", force_, "If it is still in use after the timeout, leave all the same");
+  leave_command->add_option("mountpoint", arguments->target, "Mount point (default: this host's only Corral mount)");
+  leave_command->add_flag("--force", arguments->force, "If it is still in use after the timeout, leave all the same");
   with_timeout(leave_command);
-  leave_command->callback([this, &status] { status = leave(); });
+  leave_command->callback([arguments, &status] { status = run_node_leave(*arguments); });
   CLI::App* expel_command = command->add_subcommand("expel", "Fence a node and ban it from the cluster");
   with_target(expel_command);
   with_node(expel_command);
-  expel_command->add_flag("-y,--yes", sure_, "Do not ask for confirmation");
+  expel_command->add_flag("-y,--yes", arguments->sure, "Do not ask for confirmation");
   with_timeout(expel_command);
-  expel_command->callback([this, &status] { status = expel(); });
+  expel_command->callback([arguments, &status] { status = run_node_expel(*arguments); });
   CLI::App* admit_command = command->add_subcommand("admit", "Allow an expelled node to rejoin");
   with_target(admit_command);
   with_node(admit_command);
-  admit_command->callback([this, &status] { status = admit(); });
-}
-
-int NodeCommand::list() const {
-  return report_of_nodes(
-      target_, with_watched_volume(device_behind(target_), [this](Executor& executor, const VolumeReader& volume) {
-        return look_and_show(executor, volume, json_);
-      }));
-}
-
-int NodeCommand::leave() const {
-  const auto mount = mount_at_or_only(target_, "specify which one is to leave");
-  if (!mount) return report_of_nodes(target_.empty() ? "node leave" : target_, std::unexpected(mount.error()));
-  const auto limit = seconds(timeout_seconds_);
-  const FileDescriptor process = process_of(*mount);
-  // Its services may use it. An error: it runs none.
-  if (process) [[maybe_unused]]
-    const auto ended = mount->command(reports::ServiceRequest{.leave = true});
-  Result<> left = force_ ? unmount_by_force(process, *mount, limit) : unmount_within(mount->directory, limit);
-  if (!left && left.error().code() == EBUSY) [[maybe_unused]]
-    const auto begun = mount->ask(reports::ServiceRequest{.stay = true});
-  if (left && !force_) left = wait_for_end(process, *mount, limit);
-  if (left) fmt::print("{} is unmounted; this node has left the cluster of {}\n", mount->directory, mount->device);
-  return report_of_nodes(mount->directory, left);
-}
-
-int NodeCommand::expel() const {
-  const std::string device = device_behind(target_);
-  const auto limit = seconds(timeout_seconds_);
-  bool is_out = false;
-  const int code = report_of_nodes(target_, with_fencing(device, false, [&](Executor& executor, DiskFencing& fencing) {
-                                     return expel_and_wait(executor, fencing, {device, node_, sure_, limit}, is_out);
-                                   }));
-  return code == 0 && !is_out ? kNotYet : code;
-}
-
-int NodeCommand::admit() const {
-  const std::string device = device_behind(target_);
-  const Result<> done =
-      with_fencing(device, false, [this](Executor&, DiskFencing& fencing) { return fencing.let_in(node_); });
-  if (done) note_in_syslog(device, "an operator has admitted node {}", node_);
-  return report_of_nodes(target_, done);
+  admit_command->callback([arguments, &status] { status = run_node_admit(*arguments); });
 }
 
 }  // namespace corral

@@ -1,5 +1,4 @@
-#include "tools/corral/cluster/qualify_command.h"
-
+// corral qualify DEVICE: tests with a second host whether the storage is safe for a cluster.
 #include <csignal>
 #include <cstdio>
 #include <cstdlib>
@@ -9,6 +8,7 @@
 #include "base/quoted.h"
 #include "base/system_random.h"
 #include "dlm/cluster/area/area_format.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/outcome.h"
 #include "tools/corral/report_file.h"
 #include "tools/corral/seconds.h"
@@ -41,45 +41,34 @@ int conclude(std::FILE* output, const qualify::Results& results) {
   return verdict == qualify::Verdict::safe ? 0 : kUnproven;
 }
 
-}  // namespace
+struct QualifyArguments {
+  std::string device;
+  std::string report;
+  double wait_s = static_cast<double>(qualify::Options().wait.count());
+  double load_s = static_cast<double>(qualify::Options().load.count());
+  double outage_s = 0;
+  std::uint32_t nodes = qualify::Options().nodes;
+  bool overwrites = false;
+  bool json = false;
+  bool cleans = false;
+};
 
-QualifyCommand::QualifyCommand(CLI::App& app, int& status)
-    : wait_s_(static_cast<double>(qualify::Options().wait.count())),
-      load_s_(static_cast<double>(qualify::Options().load.count())),
-      nodes_(qualify::Options().nodes) {
-  CLI::App* command =
-      app.add_subcommand("qualify", "Test an empty disk from two hosts: is this storage safe for a cluster?");
-  command->add_option("device", device_, "Whole disk, multipath device or iscsi://host[:port]/target/lun")->required();
-  command->add_option("--report", report_, "File for the JSON report (default: a new one in this directory)");
-  command->add_option("--nodes", nodes_, "Size of the planned cluster (default: 16)")
-      ->check(CLI::Range(2U, cluster::kSlots));
-  const auto add_time = [command](const char* name, double& value, const char* help) {
-    command->add_option(name, value, help)->transform(time_in_seconds())->check(CLI::Range(0.0, 3600.0));
-  };
-  add_time("--wait", wait_s_, "How long to wait for the second host (default: 60s)");
-  add_time("--load", load_s_, "How long to saturate the disk (default: 30s)");
-  add_time("--outage", outage_s_, "Time in which to pull a cable or fail a controller over");
-  command->add_flag("-y,--yes", overwrites_, "Overwrite data that has no known signature");
-  command->add_flag("--json", json_, "Print the report; the progress goes to standard error");
-  command->add_flag("--clean", cleans_, "Only remove the keys and data of a test that was killed. Run it on one host");
-  command->callback([this, &status] { status = cleans_ ? clean() : run(); });
-}
-
-int QualifyCommand::clean() const {
+int run_qualify_clean(const QualifyArguments& arguments) {
   EventLoop loop;
-  const Result<int> runs = loop.run_until_done(qualify::clean(loop, device_));
-  if (!runs) return report(device_, std::unexpected(runs.error()));
+  const Result<int> runs = loop.run_until_done(qualify::clean(loop, arguments.device));
+  if (!runs) return report(arguments.device, std::unexpected(runs.error()));
   fmt::print("Removed the remains of {}.\n", counted(static_cast<std::uint64_t>(*runs), "test run"));
   return 0;
 }
 
-int QualifyCommand::run() const {
+int run_qualify(const QualifyArguments& arguments) {
   const std::string host = host_name().value_or("unknown");
-  const std::string name = report_.empty() ? fmt::format("corral-qualify-{:08x}.json", random_seed() >> 32) : report_;
+  const std::string name =
+      arguments.report.empty() ? fmt::format("corral-qualify-{:08x}.json", random_seed() >> 32) : arguments.report;
   // A report that cannot be written is better found out before the test.
   Result<OutputFile> file = create_report_file(name);
   if (!file) return report(name, std::unexpected(file.error()));
-  std::FILE* output = json_ || name == "-" ? stderr : stdout;
+  std::FILE* output = arguments.json || name == "-" ? stderr : stdout;
   qualify::Results results(host);
   results.on_check = [&](const qualify::Check& check) { print_check(output, check, host); };
   results.on_step = [&](std::string_view step) {
@@ -92,18 +81,44 @@ int QualifyCommand::run() const {
   const auto signals = loop.watch_signals({SIGINT, SIGTERM, SIGHUP}, [&](int) {
     if (std::exchange(interrupted, true)) std::_Exit(kFailed);
   });
-  if (!signals) return report(device_, std::unexpected(signals.error()));
+  if (!signals) return report(arguments.device, std::unexpected(signals.error()));
   const auto whole = [](double time) { return std::chrono::ceil<std::chrono::seconds>(seconds(time)); };
-  const qualify::Options options{whole(wait_s_), whole(load_s_), whole(outage_s_), nodes_, overwrites_};
+  const qualify::Options options{whole(arguments.wait_s), whole(arguments.load_s), whole(arguments.outage_s),
+                                 arguments.nodes, arguments.overwrites};
   const Result<nlohmann::json> found =
-      loop.run_until_done(qualify::qualify(loop, device_, options, results, interrupted));
-  if (!found) return report(device_, std::unexpected(found.error()));
+      loop.run_until_done(qualify::qualify(loop, arguments.device, options, results, interrupted));
+  if (!found) return report(arguments.device, std::unexpected(found.error()));
   const int status = conclude(output, results);
   const std::string text = report_text(*found);
-  if (json_ && name != "-") fmt::print("{}", text);
+  if (arguments.json && name != "-") fmt::print("{}", text);
   if (const Result<> written = write_report(*file, text); !written) return report(name, written);
   if (name != "-") fmt::print(output, "Report: {}\n", name);
   return status;
+}
+
+}  // namespace
+
+void add_qualify_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<QualifyArguments>();
+  CLI::App* command =
+      app.add_subcommand("qualify", "Test an empty disk from two hosts: is this storage safe for a cluster?");
+  command->add_option("device", arguments->device, "Whole disk, multipath device or iscsi://host[:port]/target/lun")
+      ->required();
+  command->add_option("--report", arguments->report, "File for the JSON report (default: a new one in this directory)");
+  command->add_option("--nodes", arguments->nodes, "Size of the planned cluster (default: 16)")
+      ->check(CLI::Range(2U, cluster::kSlots));
+  const auto add_time = [command](const char* name, double& value, const char* help) {
+    command->add_option(name, value, help)->transform(time_in_seconds())->check(CLI::Range(0.0, 3600.0));
+  };
+  add_time("--wait", arguments->wait_s, "How long to wait for the second host (default: 60s)");
+  add_time("--load", arguments->load_s, "How long to saturate the disk (default: 30s)");
+  add_time("--outage", arguments->outage_s, "Time in which to pull a cable or fail a controller over");
+  command->add_flag("-y,--yes", arguments->overwrites, "Overwrite data that has no known signature");
+  command->add_flag("--json", arguments->json, "Print the report; the progress goes to standard error");
+  command->add_flag("--clean", arguments->cleans,
+                    "Only remove the keys and data of a test that was killed. Run it on one host");
+  command->callback(
+      [arguments, &status] { status = arguments->cleans ? run_qualify_clean(*arguments) : run_qualify(*arguments); });
 }
 
 }  // namespace corral

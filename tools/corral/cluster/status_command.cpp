@@ -1,5 +1,5 @@
-#include "tools/corral/cluster/status_command.h"
-
+// corral status [--json] [-w] [DEVICE|MOUNTPOINT]: which nodes are in the cluster, read from the disk alone. With
+// --local: how the mount is, without the disk.
 #include <cstdio>
 #include <map>
 #include <thread>
@@ -18,6 +18,7 @@
 #include "journal/offline/recorded_damage.h"
 #include "tools/corral/answer_deadline.h"
 #include "tools/corral/cluster/status_report.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/insight/lock_waits.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/seconds.h"
@@ -131,64 +132,74 @@ Result<StatusReport> gather(const std::string& target, bool local, Duration time
   return report;
 }
 
-}  // namespace
-
-StatusCommand::StatusCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("status", "Show members, quorum and journals");
-  command->add_option("target", target_,
-                      "Mount point, or device as for mount.corral (default: all mounts of this host)");
-  command->add_flag("--json", json_, "Report as JSON");
-  command->add_flag("--local", local_, "Query only the mount process; do not read the disk");
-  command->add_flag("-w,--watch", watch_, "Repeat the report");
-  command->add_option("-i,--interval", interval_seconds_, "Seconds between two reports with --watch")
-      ->transform(time_in_seconds())
-      ->capture_default_str()
-      ->check(CLI::Range(0.1, 3600.0));
-  command->add_option("--timeout", timeout_seconds_, "Timeout for each disk read, in seconds")
-      ->transform(time_in_seconds())
-      ->capture_default_str()
-      ->check(CLI::Range(0.1, 3600.0));
-  command->callback([this, &status] { status = run(); });
-}
+struct StatusArguments {
+  std::string target;
+  bool json = false;
+  bool local = false;
+  bool watch = false;
+  double interval_seconds = 2;
+  double timeout_seconds = 10;
+};
 
 /// One round: the code of the first report that is not well.
-int StatusCommand::show() const {
-  std::vector<std::string> targets{target_};
-  if (target_.empty()) {
+int show_status_once(const StatusArguments& arguments) {
+  std::vector<std::string> targets{arguments.target};
+  if (arguments.target.empty()) {
     targets.clear();
     for (const CorralMount& mount : corral_mounts().value_or(std::vector<CorralMount>()))
       targets.push_back(mount.directory);
   }
-  const auto timeout = seconds(timeout_seconds_);
+  const auto timeout = seconds(arguments.timeout_seconds);
   int worst = targets.empty() ? status_exit::kNoneAlive : status_exit::kWell;
   if (targets.empty()) fmt::print(stderr, "corral: this host has no Corral mount\n");
   nlohmann::json reports = nlohmann::json::array();
   for (const std::string& target : targets) {
-    auto report = gather(target, local_, timeout);
+    auto report = gather(target, arguments.local, timeout);
     if (!report) fmt::print(stderr, "corral: {}\n", report.error().describe());
     if (worst == status_exit::kWell) worst = report ? report->exit_code() : status_exit::kFailed;
     if (!report) continue;
-    if (json_) {
+    if (arguments.json) {
       reports.push_back(report->to_json());
     } else {
       fmt::print("{}{}", target == targets.front() ? "" : "\n", report->text());
     }
   }
-  if (!json_ || (!target_.empty() && reports.empty())) return worst;
-  const nlohmann::json& shown = target_.empty() ? reports : reports.front();
-  fmt::print("{}\n", shown.dump(watch_ ? -1 : 2, ' ', true, nlohmann::json::error_handler_t::replace));
+  if (!arguments.json || (!arguments.target.empty() && reports.empty())) return worst;
+  const nlohmann::json& shown = arguments.target.empty() ? reports : reports.front();
+  fmt::print("{}\n", shown.dump(arguments.watch ? -1 : 2, ' ', true, nlohmann::json::error_handler_t::replace));
   return worst;
 }
 
-int StatusCommand::run() const {
-  const bool clears = watch_ && !json_ && isatty(STDOUT_FILENO) != 0;
+int run_status(const StatusArguments& arguments) {
+  const bool clears = arguments.watch && !arguments.json && isatty(STDOUT_FILENO) != 0;
   for (;;) {
     if (clears) fmt::print("\033[H\033[2J");
-    const int code = show();
-    if (!watch_) return code;
+    const int code = show_status_once(arguments);
+    if (!arguments.watch) return code;
     std::fflush(stdout);
-    std::this_thread::sleep_for(std::chrono::duration<double>(interval_seconds_));
+    std::this_thread::sleep_for(std::chrono::duration<double>(arguments.interval_seconds));
   }
+}
+
+}  // namespace
+
+void add_status_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<StatusArguments>();
+  CLI::App* command = app.add_subcommand("status", "Show members, quorum and journals");
+  command->add_option("target", arguments->target,
+                      "Mount point, or device as for mount.corral (default: all mounts of this host)");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->add_flag("--local", arguments->local, "Query only the mount process; do not read the disk");
+  command->add_flag("-w,--watch", arguments->watch, "Repeat the report");
+  command->add_option("-i,--interval", arguments->interval_seconds, "Seconds between two reports with --watch")
+      ->transform(time_in_seconds())
+      ->capture_default_str()
+      ->check(CLI::Range(0.1, 3600.0));
+  command->add_option("--timeout", arguments->timeout_seconds, "Timeout for each disk read, in seconds")
+      ->transform(time_in_seconds())
+      ->capture_default_str()
+      ->check(CLI::Range(0.1, 3600.0));
+  command->callback([arguments, &status] { status = run_status(*arguments); });
 }
 
 }  // namespace corral

@@ -9,6 +9,9 @@
 #include <fmt/format.h>
 #include <unistd.h>
 
+#include "tools/corral/commands.h"
+#include "tools/corral/insight/cluster_top.h"
+#include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 #include "tools/input/typed_input.h"
 
@@ -72,33 +75,87 @@ std::string request_lines(const Counters& before, const Counters& after, double 
   return text;
 }
 
-}  // namespace
+struct TopArguments {
+  std::string directory;
+  bool once = false;
+  bool json = false;
+  bool cluster = false;
+  ActivityLayout layout;
+  double interval_seconds = 1;
+};
 
-TopCommand::TopCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("top", "Show request rates and latencies, and who causes them");
-  command->add_option("directory", directory_, "Mount point (default: all mounts of this host)");
-  CLI::Option* cluster =
-      command->add_flag("-c,--cluster", cluster_, "Show all nodes, with their busiest processes and files");
-  command->add_flag("-b,--once", once_, "Print one interval and exit, without clearing the screen");
-  command->add_option("-i,-d,--interval", interval_seconds_, "Sampling interval in seconds")
-      ->transform(time_in_seconds())
-      ->capture_default_str()
-      ->check(CLI::Range(0.1, 3600.0));
-  command->add_flag("--json", json_, "Print JSON, one line per interval");
-  command->add_option("-s,--sort", layout_.order, "Sort by load, requests, read, write or wait")
-      ->transform(CLI::IsMember(activity_order_names(), CLI::ignore_case).description(""))
-      ->capture_default_str()
-      ->needs(cluster);
-  command->add_option("-n,--lines", layout_.rows, "Entries of each table (default: 10, or what fits)")
-      ->check(CLI::Range(1, 1000).description(""))
-      ->needs(cluster);
-  command->add_option("-w,--width", layout_.columns, "Columns (default: 80, or the terminal's)")
-      ->check(CLI::Range(80, 4096).description(""))
-      ->needs(cluster);
-  command->callback([this, &status] { status = run(); });
+/// Those that are asked about; of the whole host there may be none.
+Result<std::vector<CorralMount>> mounts_to_show(const TopArguments& arguments) {
+  if (arguments.directory.empty()) return corral_mounts();
+  TRY(const CorralMount mount, mount_at(arguments.directory));
+  return std::vector<CorralMount>{mount};
 }
 
-std::string TopCommand::text(const std::string& directory, const Counters& before, const Counters& after) {
+int show_rates(const TopArguments& arguments) {
+  const auto mounts = this->mounts();
+  if (!mounts || mounts->empty()) {
+    fmt::print(stderr, "corral: {}\n", mounts ? "this host has no Corral mount" : mounts.error().describe());
+    return kFailed;
+  }
+  const bool clears = !arguments.once && isatty(STDOUT_FILENO) != 0;
+  std::vector<Result<Counters>> before;
+  before.reserve(mounts->size());
+  for (const CorralMount& mount : *mounts)
+    before.push_back(counters_of(mount));
+  for (;;) {
+    std::this_thread::sleep_for(std::chrono::duration<double>(arguments.interval_seconds));
+    std::string text = clears ? "\033[H\033[2J" : "";
+    bool failed = false;
+    for (std::size_t i = 0; i < mounts->size(); ++i) {
+      auto after = counters_of((*mounts)[i]);
+      const bool both = before[i] && after;
+      if (both) text += rates_text((*mounts)[i].directory, *before[i], *after);
+      if (!both) fmt::print(stderr, "corral: {}\n", (after ? before[i] : after).error().describe());
+      failed |= !both;
+      before[i] = std::move(after);
+    }
+    fmt::print("{}", text);
+    std::fflush(stdout);
+    if (arguments.once || failed) return failed ? kFailed : 0;
+  }
+}
+
+/// A line each time. Programs that go on reading see mounts come and go; a mount that cannot be asked says why.
+int show_counters(const TopArguments& arguments) {
+  for (;;) {
+    const auto mounts = this->mounts();
+    if (!mounts) {
+      fmt::print(stderr, "corral: {}\n", mounts.error().describe());
+      return kFailed;
+    }
+    json list = json::array();
+    for (const CorralMount& mount : *mounts) {
+      auto counters = mount.ask({{"command", "counters"}});
+      json one = counters ? *std::move(counters) : json{{"error", counters.error().describe()}};
+      one["directory"] = mount.directory;
+      one["device"] = mount.device;
+      list.push_back(std::move(one));
+    }
+    fmt::print("{}\n", list.dump(-1, ' ', true, json::error_handler_t::replace));
+    std::fflush(stdout);
+    if (arguments.once) return 0;
+    std::this_thread::sleep_for(std::chrono::duration<double>(arguments.interval_seconds));
+  }
+}
+
+int run_top(const TopArguments& arguments) {
+  if (arguments.cluster)
+    return run_cluster_top({.directory = arguments.directory,
+                            .interval = std::chrono::milliseconds(std::llround(arguments.interval_seconds * 1000)),
+                            .once = arguments.once,
+                            .json = arguments.json,
+                            .layout = arguments.layout});
+  return arguments.json ? show_counters(arguments) : show_rates(arguments);
+}
+
+}  // namespace
+
+std::string rates_text(const std::string& directory, const Counters& before, const Counters& after) {
   const double seconds = std::max(increase(before.time_us, after.time_us), 1.0) / 1e6;
   const auto rate = [seconds](std::uint64_t then, std::uint64_t now) { return increase(then, now) / seconds; };
   std::string text =
@@ -127,73 +184,29 @@ std::string TopCommand::text(const std::string& directory, const Counters& befor
   return text + request_lines(before, after, seconds);
 }
 
-/// Those that are asked about; of the whole host there may be none.
-Result<std::vector<CorralMount>> TopCommand::mounts() const {
-  if (directory_.empty()) return corral_mounts();
-  TRY(const CorralMount mount, mount_at(directory_));
-  return std::vector<CorralMount>{mount};
-}
-
-int TopCommand::run() const {
-  if (cluster_)
-    return run_cluster_top({.directory = directory_,
-                            .interval = std::chrono::milliseconds(std::llround(interval_seconds_ * 1000)),
-                            .once = once_,
-                            .json = json_,
-                            .layout = layout_});
-  return json_ ? show_counters() : show_rates();
-}
-
-int TopCommand::show_rates() const {
-  const auto mounts = this->mounts();
-  if (!mounts || mounts->empty()) {
-    fmt::print(stderr, "corral: {}\n", mounts ? "this host has no Corral mount" : mounts.error().describe());
-    return kFailed;
-  }
-  const bool clears = !once_ && isatty(STDOUT_FILENO) != 0;
-  std::vector<Result<Counters>> before;
-  before.reserve(mounts->size());
-  for (const CorralMount& mount : *mounts)
-    before.push_back(counters_of(mount));
-  for (;;) {
-    std::this_thread::sleep_for(std::chrono::duration<double>(interval_seconds_));
-    std::string text = clears ? "\033[H\033[2J" : "";
-    bool failed = false;
-    for (std::size_t i = 0; i < mounts->size(); ++i) {
-      auto after = counters_of((*mounts)[i]);
-      const bool both = before[i] && after;
-      if (both) text += TopCommand::text((*mounts)[i].directory, *before[i], *after);
-      if (!both) fmt::print(stderr, "corral: {}\n", (after ? before[i] : after).error().describe());
-      failed |= !both;
-      before[i] = std::move(after);
-    }
-    fmt::print("{}", text);
-    std::fflush(stdout);
-    if (once_ || failed) return failed ? kFailed : 0;
-  }
-}
-
-/// A line each time. Programs that go on reading see mounts come and go; a mount that cannot be asked says why.
-int TopCommand::show_counters() const {
-  for (;;) {
-    const auto mounts = this->mounts();
-    if (!mounts) {
-      fmt::print(stderr, "corral: {}\n", mounts.error().describe());
-      return kFailed;
-    }
-    json list = json::array();
-    for (const CorralMount& mount : *mounts) {
-      auto counters = mount.ask({{"command", "counters"}});
-      json one = counters ? *std::move(counters) : json{{"error", counters.error().describe()}};
-      one["directory"] = mount.directory;
-      one["device"] = mount.device;
-      list.push_back(std::move(one));
-    }
-    fmt::print("{}\n", list.dump(-1, ' ', true, json::error_handler_t::replace));
-    std::fflush(stdout);
-    if (once_) return 0;
-    std::this_thread::sleep_for(std::chrono::duration<double>(interval_seconds_));
-  }
+void add_top_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<TopArguments>();
+  CLI::App* command = app.add_subcommand("top", "Show request rates and latencies, and who causes them");
+  command->add_option("directory", arguments->directory, "Mount point (default: all mounts of this host)");
+  CLI::Option* cluster =
+      command->add_flag("-c,--cluster", arguments->cluster, "Show all nodes, with their busiest processes and files");
+  command->add_flag("-b,--once", arguments->once, "Print one interval and exit, without clearing the screen");
+  command->add_option("-i,-d,--interval", arguments->interval_seconds, "Sampling interval in seconds")
+      ->transform(time_in_seconds())
+      ->capture_default_str()
+      ->check(CLI::Range(0.1, 3600.0));
+  command->add_flag("--json", arguments->json, "Print JSON, one line per interval");
+  command->add_option("-s,--sort", arguments->layout.order, "Sort by load, requests, read, write or wait")
+      ->transform(CLI::IsMember(activity_order_names(), CLI::ignore_case).description(""))
+      ->capture_default_str()
+      ->needs(cluster);
+  command->add_option("-n,--lines", arguments->layout.rows, "Entries of each table (default: 10, or what fits)")
+      ->check(CLI::Range(1, 1000).description(""))
+      ->needs(cluster);
+  command->add_option("-w,--width", arguments->layout.columns, "Columns (default: 80, or the terminal's)")
+      ->check(CLI::Range(80, 4096).description(""))
+      ->needs(cluster);
+  command->callback([arguments, &status] { status = run_top(*arguments); });
 }
 
 }  // namespace corral

@@ -1,5 +1,5 @@
-#include "tools/corral/cluster/upgrade_command.h"
-
+// corral upgrade [--program PATH] [--json] [--all | MOUNTPOINT]: replaces the program that serves a mount, without
+// unmounting it.
 #include <chrono>
 #include <filesystem>
 #include <fstream>
@@ -16,6 +16,8 @@
 #include "fs/control/mount_process.h"
 #include "fs/mount/handover/new_program.h"
 #include "fs/mount/handover/this_program.h"
+#include "tools/corral/commands.h"
+#include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
 
 namespace corral {
@@ -71,24 +73,15 @@ void print_upgrade(const nlohmann::json& reply) {
   fmt::print("{}: now served by {}, after a pause of {} ms{}\n", reply.value("directory", ""), program,
              reply.value("pause_ms", 0), reply.value("same_program", false) ? "; this is the same file as before" : "");
 }
-}  // namespace
 
-UpgradeCommand::UpgradeCommand(CLI::App& app, int& status) {
-  CLI::App* command = app.add_subcommand("upgrade", "Switch a running mount to the installed program");
-  CLI::Option* directory = command->add_option("directory", directory_, "Mount point, if this host has several");
-  command->add_flag("--all", all_, "Upgrade all mounts of this host, one after the other")->excludes(directory);
-  command->add_option("--program", program_,
-                      "Run this mount.corral (default: the path that the mount was started from)");
-  command->add_flag("--json", json_, "Report as JSON, one object for each mount");
-  command->callback([this, &status] {
-    // The mount process has another working directory.
-    std::error_code error;
-    if (const auto path = std::filesystem::absolute(program_, error); !error) program_ = path;
-    status = run();
-  });
-}
+struct UpgradeArguments {
+  std::string directory;
+  std::string program;
+  bool all = false;
+  bool json = false;
+};
 
-Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
+Result<nlohmann::json> upgrade_mount(const UpgradeArguments& arguments, const CorralMount& mount) {
   // Once the request is sent, silence does not mean failure: no process replies while the programs change.
   const Result<reports::Status> status = mount.status();
   if (!status && status.error().code() == ETIMEDOUT) return std::unexpected(status.error());
@@ -100,7 +93,7 @@ Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
       find_mount_process(control_socket_path(mount.device_major, mount.device_minor), status ? status->pid : 0)
           .value_or(0);
   nlohmann::json request{{"command", "upgrade"}};
-  if (!program_.empty()) name_program(program_, process, request);
+  if (!arguments.program.empty()) name_program(arguments.program, process, request);
   const std::string program = fmt::format("/proc/{}/exe", process);
   const std::string before = stamp_at(program);
   TRY(nlohmann::json result, request_upgrade(mount, std::move(request)));
@@ -110,33 +103,53 @@ Result<nlohmann::json> UpgradeCommand::upgrade(const CorralMount& mount) const {
   return result;
 }
 
-Result<std::vector<CorralMount>> UpgradeCommand::selected() const {
+Result<std::vector<CorralMount>> mounts_to_upgrade(const UpgradeArguments& arguments) {
   TRY(const std::vector<CorralMount> mounts, corral_mounts());
   // One process serves a mount and all its bind mounts.
   std::vector<CorralMount> distinct;
   std::set<dev_t> seen;
   for (const CorralMount& mount : mounts)
     if (seen.insert(makedev(mount.device_major, mount.device_minor)).second) distinct.push_back(mount);
-  if (all_ || (directory_.empty() && distinct.size() == 1)) return distinct;
-  const Result<CorralMount> one = mount_at_or_only(directory_, "specify one, or --all");
+  if (arguments.all || (arguments.directory.empty() && distinct.size() == 1)) return distinct;
+  const Result<CorralMount> one = mount_at_or_only(arguments.directory, "specify one, or --all");
   if (!one) return std::unexpected(one.error());
   return std::vector{*one};
 }
 
-int UpgradeCommand::run() const {
-  const Result<std::vector<CorralMount>> mounts = selected();
-  if (!mounts) return report(directory_, std::unexpected(mounts.error()));
+int run_upgrade(const UpgradeArguments& arguments) {
+  const Result<std::vector<CorralMount>> mounts = mounts_to_upgrade(arguments);
+  if (!mounts) return report(arguments.directory, std::unexpected(mounts.error()));
   int status = 0;
   for (const CorralMount& mount : *mounts) {
-    Result<nlohmann::json> result = upgrade(mount);
+    Result<nlohmann::json> result = upgrade_mount(arguments, mount);
     if (!result) {
       status = report(mount.directory, std::unexpected(result.error()));
       continue;
     }
     (*result)["directory"] = mount.directory;
-    report_answer(result, json_, print_upgrade);
+    report_answer(result, arguments.json, print_upgrade);
   }
   return status;
+}
+
+}  // namespace
+
+void add_upgrade_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<UpgradeArguments>();
+  CLI::App* command = app.add_subcommand("upgrade", "Switch a running mount to the installed program");
+  CLI::Option* directory =
+      command->add_option("directory", arguments->directory, "Mount point, if this host has several");
+  command->add_flag("--all", arguments->all, "Upgrade all mounts of this host, one after the other")
+      ->excludes(directory);
+  command->add_option("--program", arguments->program,
+                      "Run this mount.corral (default: the path that the mount was started from)");
+  command->add_flag("--json", arguments->json, "Report as JSON, one object for each mount");
+  command->callback([arguments, &status] {
+    // The mount process has another working directory.
+    std::error_code error;
+    if (const auto path = std::filesystem::absolute(arguments->program, error); !error) arguments->program = path;
+    status = run_upgrade(*arguments);
+  });
 }
 
 }  // namespace corral

@@ -1,5 +1,5 @@
-#include "tools/corral/volume/scrub_command.h"
-
+// corral scrub MOUNTPOINT [PATH]: checks a volume while its nodes use it. The mount does the work in steps
+// (fs/mount/incarnation/mount_scrub.h), and this command paces them and saves the position.
 #include <filesystem>
 #include <fstream>
 #include <thread>
@@ -13,6 +13,7 @@
 #include "base/quoted.h"
 #include "base/system_random.h"
 #include "tools/corral/byte_size.h"
+#include "tools/corral/commands.h"
 #include "tools/corral/damage_text.h"
 #include "tools/corral/mounts.h"
 #include "tools/corral/outcome.h"
@@ -25,6 +26,15 @@ using nlohmann::json;
 using reports::ScrubFinding;
 
 namespace {
+struct ScrubArguments {
+  std::string directory;
+  std::string path;
+  std::uint64_t rate_bytes = std::uint64_t{64} << 20;
+  bool data = false;
+  bool repair = false;
+  bool restart = false;
+  bool json = false;
+};
 
 constexpr int kScrubRepaired = 1;
 constexpr int kScrubDamaged = 4;
@@ -86,7 +96,7 @@ JSON_KEYS(ScrubState, run, position, findings, found, repaired)
 
 class ScrubRun {
  public:
-  ScrubRun(const ScrubCommand::Arguments& arguments, CorralMount mount)
+  ScrubRun(const ScrubArguments& arguments, CorralMount mount)
       : arguments_(arguments), mount_(std::move(mount)), bar_(clock_, isatty(STDERR_FILENO) != 0) {}
 
   Result<int> run() {
@@ -208,7 +218,7 @@ class ScrubRun {
     return code;
   }
 
-  const ScrubCommand::Arguments& arguments_;
+  const ScrubArguments& arguments_;
   const CorralMount mount_;
   SystemClock clock_;
   ProgressBar bar_;
@@ -216,7 +226,7 @@ class ScrubRun {
   ScrubState state_;
 };
 
-int run_scrub(const ScrubCommand::Arguments& arguments) {
+int run_scrub(const ScrubArguments& arguments) {
   const Result<CorralMount> mount = mount_at(arguments.directory);
   if (!mount)
     return report(arguments.directory,
@@ -228,17 +238,18 @@ int run_scrub(const ScrubCommand::Arguments& arguments) {
 
 }  // namespace
 
-ScrubCommand::ScrubCommand(CLI::App& app, int& status) {
+void add_scrub_command(CLI::App& app, int& status) {
+  const auto arguments = std::make_shared<ScrubArguments>();
   CLI::App* command = app.add_subcommand("scrub", "Check and repair a mounted volume");
-  command->add_option("directory", arguments_.directory, "Mount point")->required();
-  command->add_option("path", arguments_.path, "Check only this file or tree");
-  command->add_flag("--data", arguments_.data, "Also read the files' data");
-  command->add_flag("--repair", arguments_.repair, "Repair what is safe, and say what is lost");
-  command->add_option("--rate", arguments_.rate_bytes, "Bytes to read per second (default 64M; 0: no limit)")
+  command->add_option("directory", arguments->directory, "Mount point")->required();
+  command->add_option("path", arguments->path, "Check only this file or tree");
+  command->add_flag("--data", arguments->data, "Also read the files' data");
+  command->add_flag("--repair", arguments->repair, "Repair what is safe, and say what is lost");
+  command->add_option("--rate", arguments->rate_bytes, "Bytes to read per second (default 64M; 0: no limit)")
       ->transform(byte_rate());
-  command->add_flag("--restart", arguments_.restart, "Do not continue an interrupted scrub");
-  command->add_flag("--json", arguments_.json, "Report as JSON");
-  command->callback([this, &status] { status = run_scrub(arguments_); });
+  command->add_flag("--restart", arguments->restart, "Do not continue an interrupted scrub");
+  command->add_flag("--json", arguments->json, "Report as JSON");
+  command->callback([arguments, &status] { status = run_scrub(*arguments); });
 }
 
 }  // namespace corral
