@@ -252,18 +252,13 @@ TrialOutcome run_tests(int root, TrialBoard& board) {
   return outcome;
 }
 
-/// The mount is attached nowhere, and ends with its descriptor.
 FileDescriptor mount_trial(int device) {
-  const FileDescriptor context(static_cast<int>(syscall(SYS_fsopen, "fuse", kMountCloseOnExec)));
-  const auto set = [&context](const char* key, const std::string& value) {
-    return syscall(SYS_fsconfig, context.get(), kConfigSetString, key, value.c_str(), 0) == 0;
-  };
-  const bool created = context && set("source", "corral-trial") && set("fd", std::to_string(device)) &&
-                       set("rootmode", "40000") && set("user_id", std::to_string(geteuid())) &&
-                       set("group_id", std::to_string(getegid())) &&
-                       syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "default_permissions", nullptr, 0) == 0 &&
-                       syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) == 0;
-  return FileDescriptor(created ? static_cast<int>(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0)) : -1);
+  return mount_detached("fuse", {{"source", "corral-trial"},
+                                 {"fd", std::to_string(device)},
+                                 {"rootmode", "40000"},
+                                 {"user_id", std::to_string(geteuid())},
+                                 {"group_id", std::to_string(getegid())},
+                                 {"default_permissions", ""}});
 }
 
 /// Runs in the child.

@@ -37,27 +37,22 @@ int open_fuse_handle(int anchor, KernelControl::Target target, int flags) {
   std::memcpy(memory.data() + sizeof(file_handle), words.data(), sizeof(words));
   return open_by_handle_at(anchor, handle, flags | O_CLOEXEC);
 }
-
-Result<FileDescriptor> create_mount(const SuperblockName& name, int fuse_device, bool read_only) {
-  const bool is_plain = name.block_device.empty();
-  TRY(const FileDescriptor context,
-      descriptor_or_error(syscall(SYS_fsopen, is_plain ? "fuse" : "fuseblk", kMountCloseOnExec)));
-  std::vector<std::pair<std::string, std::string>> options{
-      {"source", is_plain ? "corral" : name.block_device}, {"rootmode", "40000"}, {"user_id", "0"}, {"group_id", "0"}};
-  if (fuse_device >= 0) options.emplace_back("fd", std::to_string(fuse_device));
-  options.insert(options.end(), name.security_options.begin(), name.security_options.end());
-  for (const auto& [key, value] : options)
-    if (syscall(SYS_fsconfig, context.get(), kConfigSetString, key.c_str(), value.c_str(), 0) != 0) return fail(errno);
-  if (read_only && syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "ro", nullptr, 0) != 0) return fail(errno);
-  if (syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) != 0) return fail(errno);
-  return descriptor_or_error(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0));
-}
 }  // namespace
 
 Result<FileDescriptor> mount_superblock(const SuperblockName& name, int fuse_device) {
-  Result<FileDescriptor> mount = create_mount(name, fuse_device, false);
+  const bool is_plain = name.block_device.empty();
+  const char* type = is_plain ? "fuse" : "fuseblk";
+  MountParameters parameters{
+      {"source", is_plain ? "corral" : name.block_device}, {"rootmode", "40000"}, {"user_id", "0"}, {"group_id", "0"}};
+  if (fuse_device >= 0) parameters.emplace_back("fd", std::to_string(fuse_device));
+  parameters.insert(parameters.end(), name.security_options.begin(), name.security_options.end());
+  FileDescriptor mount = mount_detached(type, parameters);
   // The kernel refuses to change whether the superblock is read-only.
-  if (!mount && mount.error().code() == EBUSY) return create_mount(name, fuse_device, true);
+  if (!mount && errno == EBUSY) {
+    parameters.emplace_back("ro", "");
+    mount = mount_detached(type, parameters);
+  }
+  if (!mount) return fail(errno);
   return mount;
 }
 

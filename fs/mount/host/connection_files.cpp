@@ -7,7 +7,6 @@
 
 #include <fcntl.h>
 #include <fmt/format.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include "base/parse_number.h"
@@ -15,18 +14,8 @@
 
 namespace corral {
 
-namespace {
-/// glibc has no functions for these calls before 2.36.
-template <class... Arguments>
-int call(long number, Arguments... arguments) {
-  return static_cast<int>(syscall(number, arguments...));
-}
-}  // namespace
-
 FileDescriptor open_connection_file(KernelMount::DeviceNumber mount, std::string_view name, int access) {
-  const FileDescriptor type(call(SYS_fsopen, "fusectl", kMountCloseOnExec));
-  if (!type || call(SYS_fsconfig, type.get(), kConfigCreate, nullptr, nullptr, 0) != 0) return FileDescriptor();
-  const FileDescriptor connections(call(SYS_fsmount, type.get(), kMountCloseOnExec, 0));
+  const FileDescriptor connections = mount_detached("fusectl");
   if (!connections) return FileDescriptor();
   // Connections are named by the kernel's own form of a device number.
   const std::string path = fmt::format("{}/{}", mount.major << 20 | mount.minor, name);

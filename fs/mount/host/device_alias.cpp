@@ -9,7 +9,6 @@
 #include <fcntl.h>
 #include <sched.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include "fs/fuse/kernel/new_mount_api.h"
@@ -19,9 +18,7 @@ namespace corral {
 Result<DeviceAlias> DeviceAlias::make(const std::string& device, const std::string& name) {
   struct stat status{};
   if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
-  const FileDescriptor context(static_cast<int>(syscall(SYS_fsopen, "tmpfs", kMountCloseOnExec)));
-  const bool created = context && syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) == 0;
-  FileDescriptor root(created ? static_cast<int>(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0)) : -1);
+  FileDescriptor root = mount_detached("tmpfs");
   if (!root) return fail(errno, "mounting a tmpfs: {}", strerror(errno));
 
   const std::filesystem::path node = std::filesystem::path(name).lexically_normal().relative_path();

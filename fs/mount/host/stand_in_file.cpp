@@ -6,7 +6,6 @@
 
 #include <fcntl.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <sys/uio.h>
 #include <unistd.h>
 
@@ -42,17 +41,12 @@ StandInFile::StandInFile(EventLoop& loop, FileDescriptor connection, std::span<s
 
 /// With allow_other, because losetup(8) of any user may stat the file through the loop device.
 Result<FileDescriptor> StandInFile::mount() const {
-  const FileDescriptor context(static_cast<int>(syscall(SYS_fsopen, "fuse", kMountCloseOnExec)));
-  const std::array<std::pair<const char*, std::string>, 4> options{
-      {{"fd", std::to_string(connection_.get())}, {"rootmode", "40000"}, {"user_id", "0"}, {"group_id", "0"}}};
-  const auto set = [&context](const auto& option) {
-    return syscall(SYS_fsconfig, context.get(), kConfigSetString, option.first, option.second.c_str(), 0) == 0;
-  };
-  if (context && std::ranges::all_of(options, set) &&
-      syscall(SYS_fsconfig, context.get(), kConfigSetFlag, "allow_other", nullptr, 0) == 0 &&
-      syscall(SYS_fsconfig, context.get(), kConfigCreate, nullptr, nullptr, 0) == 0)
-    if (FileDescriptor root(static_cast<int>(syscall(SYS_fsmount, context.get(), kMountCloseOnExec, 0))); root)
-      return root;
+  FileDescriptor root = mount_detached("fuse", {{"fd", std::to_string(connection_.get())},
+                                                {"rootmode", "40000"},
+                                                {"user_id", "0"},
+                                                {"group_id", "0"},
+                                                {"allow_other", ""}});
+  if (root) return root;
   return fail(errno, "mounting a FUSE filesystem with fsopen(2): {}", strerror(errno));
 }
 
