@@ -93,7 +93,7 @@ struct ServiceLogLine {
 JSON_KEYS(ServiceLogLine, time_us, text)
 
 struct ServiceLogs {
-  std::optional<std::map<std::string, std::vector<ServiceLogLine>>> logs{};  ///< by node
+  std::map<std::string, std::vector<ServiceLogLine>> logs{};  ///< by node
   std::vector<std::string> unreachable{};
 };
 JSON_KEYS(ServiceLogs, logs, unreachable)

@@ -26,7 +26,7 @@ struct NodeLine {
 /// Also advances `after` to the last line of each node.
 std::vector<NodeLine> merge_logs(const reports::ServiceLogs& reply, std::map<std::string, std::uint64_t>& after) {
   std::vector<NodeLine> lines;
-  for (const auto& [node, list] : *reply.logs) {
+  for (const auto& [node, list] : reply.logs) {
     for (const reports::ServiceLogLine& line : list) {
       lines.push_back({line.time_us, node, line.text});
       after[node] = line.time_us;
@@ -63,10 +63,6 @@ Result<> print_service_logs(const ServiceClient& client, const std::string& name
     // Even if no old line is wanted, the last one shows where the new ones begin.
     const reports::ServiceRequest request{.logs = name, .lines = std::max(most, 1U), .after = after};
     TRY(const auto reply, reply_as<reports::ServiceLogs>(client.mount().command(request)));
-    if (!reply.logs)
-      return fail(EOPNOTSUPP,
-                  "{}: its mount process is of an older release, which keeps no logs: unmount it, and mount it again",
-                  client.mount().directory);
     std::vector<NodeLine> lines = merge_logs(reply, after);
     // The log of a removed service is still shown.
     if (is_first && lines.empty()) TRY_VOID(ServiceClient::find(report, name));

@@ -40,12 +40,8 @@ int run_freeze(const FreezeArguments& arguments) {
   if (arguments.for_seconds) request["seconds"] = *arguments.for_seconds;
   const Result<nlohmann::json> answer = command_mount_at(arguments.target, request);
   const std::string until = arguments.for_seconds ? fmt::format(", or for {} s", *arguments.for_seconds) : "";
-  const int status = report_change(arguments.target, arguments.json, answer,
-                                   ("frozen: writes block on all nodes until corral thaw" + until).c_str());
-  const bool ignored = arguments.for_seconds && status == 0 && !answer->contains("seconds");
-  if (ignored)
-    fmt::print(stderr, "corral: {}: mounted by an older release, which cannot thaw automatically\n", arguments.target);
-  return status;
+  return report_change(arguments.target, arguments.json, answer,
+                       ("frozen: writes block on all nodes until corral thaw" + until).c_str());
 }
 
 struct ThawArguments {
