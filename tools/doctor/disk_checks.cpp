@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <cstring>
+#include <functional>
 
 #include <fcntl.h>
 #include <fmt/format.h>
@@ -279,23 +280,18 @@ Task<std::optional<ClusterFacts>> DiskLook::run() {
   co_return facts;
 }
 
-/// Opens the device beside the nodes that use it, and runs the task that work(executor, device) makes.
-template <class Work>
-bool with_device(const std::string& name, Findings& findings, bool tell, Work work) {
+/// Opens the device beside the nodes that use it, and calls `work`. Only check_disk() reports a failure to open.
+Result<> with_device(const std::string& name, const std::function<void(EventLoop&, Device&)>& work) {
   EventLoop loop;
-  const auto opened = loop.run_until_done(cluster::open_volume(loop, name, cluster::Purpose::look));
-  if (!opened) {
-    if (tell) findings.problem("device", opened.error().describe(), advice_for(opened.error(), name));
-    return false;
-  }
-  loop.run_until_done(work(loop.executor(), *opened->device));
-  loop.run_until_done(opened->device->close());
-  return true;
+  TRY(const auto opened, loop.run_until_done(cluster::open_volume(loop, name, cluster::Purpose::look)));
+  work(loop, *opened.device);
+  loop.run_until_done(opened.device->close());
+  return {};
 }
 
-Task<void> look_at_disk(Executor& executor, Device& device, Findings& findings, std::optional<ClusterFacts>& facts) {
-  DiskLook look(executor, device, findings);
-  facts = co_await look.run();
+Task<Result<cluster::ClusterArea>> find_area(Device& device) {
+  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  co_return co_await cluster::ClusterArea::find(volume);
 }
 
 /// What the disk can do; false where nodes cannot be fenced by it.
@@ -364,9 +360,7 @@ void tell_keys(const FencingState& state, Findings& findings, const std::string&
 
 /// How the cluster's settings want nodes to be fenced; reservations where there is no cluster yet.
 Task<cluster::Settings> settings_of(Device& device) {
-  const auto volume = co_await VolumeReader::open(device);
-  if (!volume) co_return cluster::Settings{};
-  const auto area = co_await cluster::ClusterArea::find(*volume);
+  const auto area = co_await find_area(device);
   if (!area) co_return cluster::Settings{};
   const auto header = co_await area->read_header();
   co_return header ? header->settings : cluster::Settings{};
@@ -457,9 +451,7 @@ void tell_heartbeats(const cluster::Observation& seen, Findings& findings) {
 }
 
 Task<void> look_at_members(Executor& executor, Device& device, Findings& findings, std::vector<Peer>& living) {
-  const auto volume = co_await VolumeReader::open(device);
-  Result<cluster::ClusterArea> area = fail(ENOENT);
-  if (volume) area = co_await cluster::ClusterArea::find(*volume);
+  const auto area = co_await find_area(device);
   if (!area) co_return;
   cluster::Observer observer(executor, *area);
   auto seen = co_await observer.look();
@@ -486,13 +478,8 @@ Task<void> look_at_members(Executor& executor, Device& device, Findings& finding
     findings.note("members", fmt::format("dead and not recovered yet: {}", fmt::join(lost, ", ")),
                   "the other nodes, or the next mount, will recover them");
   if (living.empty()) co_return findings.good("members", "no node is alive on the volume");
-  const auto names = [&] {
-    std::vector<std::string> list;
-    list.reserve(living.size());
-    for (const Peer& peer : living)
-      list.push_back(peer.name);
-    return list;
-  }();
+  std::vector<std::string> names(living.size());
+  std::ranges::transform(living, names.begin(), &Peer::name);
   if (seen->votes.quorate())
     findings.good("members", fmt::format("alive: {}", fmt::join(names, ", ")));
   else
@@ -504,8 +491,10 @@ Task<void> look_at_members(Executor& executor, Device& device, Findings& finding
 
 std::optional<ClusterFacts> check_disk(const std::string& device, Findings& findings) {
   std::optional<ClusterFacts> facts;
-  with_device(device, findings, true,
-              [&](Executor& executor, Device& opened) { return look_at_disk(executor, opened, findings, facts); });
+  const Result<> opened = with_device(device, [&](EventLoop& loop, Device& disk) {
+    facts = loop.run_until_done(DiskLook(loop.executor(), disk, findings).run());
+  });
+  if (!opened) findings.problem("device", opened.error().describe(), advice_for(opened.error(), device));
   return facts;
 }
 
@@ -521,10 +510,8 @@ void check_chap(const std::string& device, Findings& findings) {
   std::string anonymous = device;
   const std::string credentials = fmt::format("{}%{}@", name->user, name->secret_file);
   anonymous.erase(anonymous.find(credentials), credentials.size());
-  EventLoop loop;
-  const auto opened = loop.run_until_done(cluster::open_volume(loop, anonymous, cluster::Purpose::look));
+  const Result<> opened = with_device(anonymous, [](EventLoop&, Device&) {});
   if (opened) {
-    loop.run_until_done(opened->device->close());
     findings.problem("CHAP", fmt::format("the target also accepts a login without CHAP: {}", kExposure),
                      "require CHAP on the target");
   } else if (opened.error().code() == EACCES && geteuid() == 0) {
@@ -535,37 +522,17 @@ void check_chap(const std::string& device, Findings& findings) {
 }
 
 void check_reservations(const std::string& device, Findings& findings) {
-  with_device(device, findings, false,
-              [&](Executor& executor, Device& opened) { return look_at_reservations(executor, opened, findings); });
+  std::ignore = with_device(device, [&](EventLoop& loop, Device& disk) {
+    loop.run_until_done(look_at_reservations(loop.executor(), disk, findings));
+  });
 }
 
 std::vector<Peer> check_members(const std::string& device, Findings& findings) {
   std::vector<Peer> living;
-  with_device(device, findings, false,
-              [&](Executor& executor, Device& opened) { return look_at_members(executor, opened, findings, living); });
+  std::ignore = with_device(device, [&](EventLoop& loop, Device& disk) {
+    loop.run_until_done(look_at_members(loop.executor(), disk, findings, living));
+  });
   return living;
-}
-
-void to_json(nlohmann::json& json, const Peer& peer) {
-  json = {{"name", peer.name}, {"port", peer.port}, {"addresses", peer.addresses}};
-}
-
-void from_json(const nlohmann::json& json, Peer& peer) {
-  peer = {.name = json.at("name"), .port = json.at("port"), .addresses = json.at("addresses")};
-}
-
-void to_json(nlohmann::json& json, const ClusterFacts& facts) {
-  json = {{"port", facts.port},
-          {"failure_timeout_ms", facts.failure_timeout_ms},
-          {"needs_reservations", facts.needs_reservations},
-          {"occupied", facts.occupied}};
-}
-
-void from_json(const nlohmann::json& json, ClusterFacts& facts) {
-  facts = {.port = json.at("port"),
-           .failure_timeout_ms = json.at("failure_timeout_ms"),
-           .needs_reservations = json.at("needs_reservations"),
-           .occupied = json.at("occupied").get<std::vector<Peer>>()};
 }
 
 }  // namespace corral::doctor

@@ -6,6 +6,8 @@
 #include <string>
 #include <vector>
 
+#include <nlohmann/json.hpp>
+
 #include "base/async/event_loop.h"
 #include "dlm/cluster/area/area_format.h"
 #include "tools/doctor/finding.h"
@@ -40,9 +42,7 @@ void check_reservations(const std::string& device, Findings& findings);
 /// Which nodes live on the volume, in the disk's own words: takes up to one and a half failure timeouts.
 std::vector<Peer> check_members(const std::string& device, Findings& findings);
 
-void to_json(nlohmann::json& json, const Peer& peer);
-void from_json(const nlohmann::json& json, Peer& peer);
-void to_json(nlohmann::json& json, const ClusterFacts& facts);
-void from_json(const nlohmann::json& json, ClusterFacts& facts);
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(Peer, name, port, addresses)
+NLOHMANN_DEFINE_TYPE_NON_INTRUSIVE(ClusterFacts, port, failure_timeout_ms, needs_reservations, occupied)
 
 }  // namespace corral::doctor

@@ -10,69 +10,48 @@
 
 #include "base/file_descriptor.h"
 #include "dlm/cluster/net/address.h"
+#include "dlm/cluster/net/tcp_socket.h"
 #include "fs/node/host_addresses.h"
 
 namespace corral::doctor {
 
 namespace {
 
-FileDescriptor open_socket(int family) {
-  return FileDescriptor(::socket(family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0));
-}
-
-int local_family(int socket) {
-  int family = AF_INET;
-  socklen_t length = sizeof(family);
-  getsockopt(socket, SOL_SOCKET, SO_DOMAIN, &family, &length);
-  return family;
-}
-
+/// A connection to one address of a peer.
 struct Attempt {
-  std::size_t peer;
   cluster::Address address;
   FileDescriptor socket;
-  int error = EINPROGRESS;
+  int error = 0;
 };
 
-Attempt start(std::size_t peer, const cluster::Address& address, std::uint16_t port) {
+Attempt start(const cluster::Address& address, std::uint16_t port) {
   const cluster::SocketAddress to(address, port);
-  Attempt attempt{.peer = peer, .address = address, .socket = open_socket(to.family())};
-  const bool connected = attempt.socket && connect(attempt.socket.get(), to.get(), to.size()) == 0;
-  attempt.error = connected ? 0 : errno;
+  Attempt attempt{address, FileDescriptor(socket(to.family(), SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0))};
+  if (!attempt.socket || connect(attempt.socket.get(), to.get(), to.size()) != 0) attempt.error = errno;
   return attempt;
 }
 
-void wait_for(std::vector<Attempt>& attempts, Duration limit) {
-  const SystemClock clock;
-  const Time deadline = clock.now() + limit;
-  for (;;) {
-    std::vector<pollfd> waiting;
-    for (const Attempt& attempt : attempts)
-      if (attempt.error == EINPROGRESS)
-        waiting.push_back({.fd = attempt.socket.get(), .events = POLLOUT, .revents = 0});
-    const auto left = (deadline - clock.now()) / std::chrono::milliseconds(1);
-    if (waiting.empty() || left <= 0 || poll(waiting.data(), waiting.size(), static_cast<int>(left)) <= 0) break;
-    for (Attempt& attempt : attempts) {
-      const auto ready = std::ranges::find_if(
-          waiting, [&](const pollfd& one) { return one.fd == attempt.socket.get() && one.revents != 0; });
-      if (attempt.error != EINPROGRESS || ready == waiting.end()) continue;
-      socklen_t length = sizeof(attempt.error);
-      getsockopt(attempt.socket.get(), SOL_SOCKET, SO_ERROR, &attempt.error, &length);
-    }
-  }
-  for (Attempt& attempt : attempts)
-    if (attempt.error == EINPROGRESS) attempt.error = ETIMEDOUT;
+/// Returns 0 or an errno. An attempt that has ended counts even after the deadline.
+int wait_for(const Attempt& attempt, Time deadline) {
+  if (attempt.error != EINPROGRESS) return attempt.error;
+  const Duration left = std::max(deadline - SystemClock().now(), Duration{});
+  pollfd writable{.fd = attempt.socket.get(), .events = POLLOUT, .revents = 0};
+  if (poll(&writable, 1, static_cast<int>(left / std::chrono::milliseconds(1))) <= 0) return ETIMEDOUT;
+  int error = ETIMEDOUT;
+  socklen_t length = sizeof(error);
+  getsockopt(attempt.socket.get(), SOL_SOCKET, SO_ERROR, &error, &length);
+  return error;
 }
 
-void tell(const Peer& peer, std::size_t index, const std::vector<Attempt>& attempts, Findings& findings) {
+void tell(const Peer& peer, const std::vector<Attempt>& attempts, Time deadline, Findings& findings) {
   std::vector<std::string> failures;
   for (const Attempt& attempt : attempts) {
-    if (attempt.peer != index) continue;
     const std::string where = fmt::format("{} port {}", cluster::describe_address(attempt.address), peer.port);
-    if (attempt.error == 0)
+    const int error = wait_for(attempt, deadline);
+    if (error == 0)
       return findings.good("peers",
                            fmt::format("node {} responds at {}; large packets were not tried", peer.name, where));
-    failures.push_back(fmt::format("{}: {}", where, std::strerror(attempt.error)));
+    failures.push_back(fmt::format("{}: {}", where, std::strerror(error)));
   }
   findings.problem("peers", fmt::format("node {} cannot be reached: {}", peer.name, fmt::join(failures, "; ")),
                    "open the port in the firewalls of both hosts; mount a multihomed node with -o addr=");
@@ -94,33 +73,27 @@ void check_addresses(Findings& findings) {
 }
 
 void check_port(std::uint16_t port, bool used_here, Findings& findings) {
-  // A socket of the later family takes connections of both, where the kernel has it.
-  FileDescriptor socket = open_socket(AF_INET6);
-  if (!socket) socket = open_socket(AF_INET);
-  const int family = socket ? local_family(socket.get()) : AF_INET;
-  const cluster::SocketAddress any = cluster::SocketAddress::any(family, port);
-  const int on = 1;
-  if (socket) setsockopt(socket.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
-  const bool bound = socket && bind(socket.get(), any.get(), any.size()) == 0 && listen(socket.get(), 1) == 0;
-  if (bound) return findings.good("port", fmt::format("TCP port {} is free here", port));
-  const int error = errno;
+  const Result<FileDescriptor> listener = cluster::listen_on(port);
+  if (listener) return findings.good("port", fmt::format("TCP port {} is free here", port));
+  const int error = listener.error().code();
   if (error == EADDRINUSE && used_here)
     return findings.note("port", fmt::format("TCP port {} is in use on this host, where a volume is mounted", port),
                          "another mount here takes the next free port: the firewall must allow that one, too");
-  findings.problem("port", fmt::format("cannot listen on TCP port {}: {}", port, std::strerror(error)),
+  findings.problem("port", listener.error().describe(),
                    error == EADDRINUSE
                        ? "ss -ltnp shows which process uses it; mount with -o port=N, or corral config set DEVICE port"
                        : "mount with -o port=N, or corral config set DEVICE port");
 }
 
 void check_peers(const std::vector<Peer>& peers, Duration limit, Findings& findings) {
-  std::vector<Attempt> attempts;
+  // All attempts start at once, so that they share one time limit.
+  std::vector<std::vector<Attempt>> attempts(peers.size());
   for (std::size_t i = 0; i < peers.size(); ++i)
     for (const cluster::Address& address : peers[i].addresses)
-      attempts.push_back(start(i, address, peers[i].port));
-  wait_for(attempts, limit);
+      attempts[i].push_back(start(address, peers[i].port));
+  const Time deadline = SystemClock().now() + limit;
   for (std::size_t i = 0; i < peers.size(); ++i)
-    tell(peers[i], i, attempts, findings);
+    tell(peers[i], attempts[i], deadline, findings);
 }
 
 }  // namespace corral::doctor
