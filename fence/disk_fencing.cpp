@@ -31,8 +31,10 @@ const char* without_reservations(cluster::FencePolicy policy) {
   return "";
 }
 
-std::string same_way(const std::string& node) {
-  return fmt::format("node {} shares this host's path to the disk: fence it from another host", node);
+Task<Result<>> fence_from_other_host(cluster::Fencer& fencer, std::uint64_t own_key, cluster::Slot victim) {
+  if (own_key == victim.key)
+    co_return fail(EINVAL, "node {} shares this host's path to the disk: fence it from another host", victim.name);
+  co_return co_await fencer.fence(victim.member(), {});
 }
 
 DiskFencing::Way way_of(cluster::FencePolicy policy) {
@@ -139,33 +141,6 @@ SharedDisks* DiskFencing::shared_disks() {
   return reservations == nullptr ? nullptr : reservations->shared_disks();
 }
 
-Task<Result<>> DiskFencing::fence_on_shared_disks(SharedDisks& disks, cluster::Slot slot) {
-  PartFencer fencer(*executor_, disks, area_, nullptr, header_.cluster, log_);
-  CO_TRY_VOID(co_await fencer.join(self_));
-  Result<> done;
-  if (fencer.key_of(self_) == slot.key)
-    done = fail(EINVAL, "{}", same_way(slot.name));
-  else
-    done = co_await fencer.fence(slot.member(), {});
-  Result<> left = co_await fencer.leave(false);
-  co_return done ? left : done;
-}
-
-Task<Result<>> DiskFencing::write_header_on_shared_disks(SharedDisks& disks, cluster::Header header) {
-  PartFencer fencer(*executor_, disks, area_, nullptr, header_.cluster, log_);
-  CO_TRY_VOID(co_await fencer.join(self_));
-  Result<cluster::Header> written = co_await area_.write_header(std::move(header));
-  Result<> left = co_await fencer.leave(false);
-  if (!written) co_return std::unexpected(written.error());
-  header_ = *std::move(written);
-  co_return left;
-}
-
-Task<Result<std::vector<ReservationKey>>> DiskFencing::clear_shared_disks(SharedDisks& disks) {
-  PartFencer fencer(*executor_, disks, area_, nullptr, header_.cluster, log_);
-  co_return co_await fencer.clear_stale(self_);
-}
-
 /// A node of this host may be registered through the same nexus: its key must not be replaced.
 Task<Result<DiskFencing::Access>> DiskFencing::register_here(ReservationCapabilities can) {
   Reservations& reservations = *device_->reservations();
@@ -180,12 +155,6 @@ Task<Result<DiskFencing::Access>> DiskFencing::register_here(ReservationCapabili
     if (done) co_return Access{key, false};
   }
   co_return std::unexpected(done.error());
-}
-
-Task<Result<>> DiskFencing::fence_as(Access access, ReservationCapabilities can, Member victim) {
-  ReservationFencer fencer(*executor_, *device_->reservations(), can, nullptr, header_.cluster, log_);
-  fencer.act_as(access.key);
-  co_return co_await fencer.fence(victim, {});
 }
 
 /// As a node that leaves: the reservation does not end with the key. Where the fencing has reset the disk, some targets
@@ -209,25 +178,34 @@ Task<Result<>> DiskFencing::leave(Access access, ReservationCapabilities can, bo
   co_return removed;
 }
 
+/// Unregisters even if `work` has failed, and then returns that error.
+Task<Result<>> DiskFencing::while_registered(ReservationCapabilities can, Work work) {
+  if (SharedDisks* disks = shared_disks()) {
+    PartFencer fencer(*executor_, *disks, area_, nullptr, header_.cluster, log_);
+    CO_TRY_VOID(co_await fencer.join(self_));
+    const Result<> done = co_await work(fencer, fencer.key_of(self_));
+    const Result<> left = co_await fencer.leave(false);
+    co_return done ? left : done;
+  }
+  CO_TRY(const Access access, co_await register_here(can));
+  ReservationFencer fencer(*executor_, *device_->reservations(), can, nullptr, header_.cluster, log_);
+  fencer.act_as(access.key);
+  const Result<> done = co_await work(fencer, access.key.value);
+  const Result<> left = co_await leave(access, can, false);
+  co_return done ? left : done;
+}
+
 Task<Result<>> DiskFencing::fence(std::string node) {
   CO_TRY(ReservationCapabilities can, co_await capabilities());
   CO_TRY(std::vector<cluster::Slot> slots, co_await occupied_slots());
   const auto slot = std::ranges::find(slots, node, &cluster::Slot::name);
   if (slot == slots.end()) co_return fail(ENOENT, "no node \"{}\" uses the volume", node);
-  SharedDisks* disks = shared_disks();
-  const bool reserves = disks != nullptr
+  const bool reserves = shared_disks() != nullptr
                             ? cluster::way_of_key(slot->key) == FencingWay::reservations
                             : slot->key == fencing_key(header_.cluster, slot->member(), FencingWay::reservations);
   if (!reserves) co_return fail(EOPNOTSUPP, "node {} is not fenced by reservations on this device", node);
-  if (disks != nullptr) co_return co_await fence_on_shared_disks(*disks, *slot);
-  CO_TRY(Access access, co_await register_here(can));
-  Result<> done;
-  if (access.key.value == slot->key)
-    done = fail(EINVAL, "{}", same_way(node));
-  else
-    done = co_await fence_as(access, can, slot->member());
-  Result<> left = co_await leave(access, can, false);
-  co_return done ? left : done;
+  co_return co_await while_registered(
+      can, [&](cluster::Fencer& fencer, std::uint64_t key) { return fence_from_other_host(fencer, key, *slot); });
 }
 
 Task<Result<cluster::ObservedNode>> DiskFencing::find_dead(std::string node) {
@@ -296,26 +274,19 @@ Task<Result<bool>> DiskFencing::accept_device() {
   co_return true;
 }
 
+Task<Result<>> DiskFencing::store_header(cluster::Header header) {
+  CO_TRY(header_, co_await area_.write_header(std::move(header)));
+  co_return Result<>{};
+}
+
 /// Where there is a reservation this program registers first: only registrants can write.
 Task<Result<>> DiskFencing::write_header(cluster::Header header) {
   auto can = co_await capabilities();
   if (!can && can.error().code() != EOPNOTSUPP) co_return std::unexpected(can.error());
-  bool reserved = false;
-  if (can) {
-    CO_TRY(const ReservationState state, co_await device_->reservations()->read_reservation());
-    reserved = state.type != ReservationType::none;
-  }
-  if (!reserved) {
-    CO_TRY(header_, co_await area_.write_header(std::move(header)));
-    co_return Result<>{};
-  }
-  if (SharedDisks* disks = shared_disks()) co_return co_await write_header_on_shared_disks(*disks, std::move(header));
-  CO_TRY(Access access, co_await register_here(*can));
-  Result<cluster::Header> written = co_await area_.write_header(std::move(header));
-  Result<> left = co_await leave(access, *can, false);
-  if (!written) co_return std::unexpected(written.error());
-  header_ = *std::move(written);
-  co_return left;
+  if (!can) co_return co_await store_header(std::move(header));
+  CO_TRY(const ReservationState state, co_await device_->reservations()->read_reservation());
+  if (state.type == ReservationType::none) co_return co_await store_header(std::move(header));
+  co_return co_await while_registered(*can, [&](cluster::Fencer&, std::uint64_t) { return store_header(header); });
 }
 
 /// The administrator says that nothing of them is on its way any more.
@@ -345,7 +316,8 @@ Task<Result<std::vector<ReservationKey>>> DiskFencing::clear_stale() {
   CO_TRY(const bool abandoned, co_await is_abandoned(slots.size(), state.unregistered.size()));
   if (SharedDisks* disks = shared_disks()) {
     if (abandoned) CO_TRY_VOID(co_await forget_fenced_lives());
-    co_return co_await clear_shared_disks(*disks);
+    PartFencer fencer(*executor_, *disks, area_, nullptr, header_.cluster, log_);
+    co_return co_await fencer.clear_stale(self_);
   }
   std::vector<ReservationKey> stale;
   for (const FencingState::Key& key : state.keys) {

@@ -4,6 +4,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <optional>
 #include <string>
 #include <vector>
@@ -18,6 +19,7 @@
 #include "base/result.h"
 #include "dlm/cluster/area/area.h"
 #include "dlm/cluster/area/observation.h"
+#include "dlm/cluster/fencer.h"
 #include "fence/reservation_fencer.h"
 
 namespace corral {
@@ -72,12 +74,12 @@ class DiskFencing {
   Task<Result<ReservationCapabilities>> capabilities();
   Task<Result<Access>> register_here(ReservationCapabilities can);
   SharedDisks* shared_disks();
-  Task<Result<>> fence_on_shared_disks(SharedDisks& disks, cluster::Slot slot);
-  Task<Result<>> write_header_on_shared_disks(SharedDisks& disks, cluster::Header header);
-  Task<Result<std::vector<ReservationKey>>> clear_shared_disks(SharedDisks& disks);
-  Task<Result<>> fence_as(Access access, ReservationCapabilities can, Member victim);
+  /// Gets a fencer that acts under `key`.
+  using Work = std::function<Task<Result<>>(cluster::Fencer& fencer, std::uint64_t key)>;
+  Task<Result<>> while_registered(ReservationCapabilities can, Work work);
   Task<Result<bool>> is_abandoned(std::size_t slots, std::size_t unregistered);
   Task<Result<>> forget_fenced_lives();
+  Task<Result<>> store_header(cluster::Header header);
   Task<Result<>> write_header(cluster::Header header);
   Task<Result<>> leave(Access access, ReservationCapabilities can, bool last);
 

@@ -42,11 +42,11 @@ Task<Result<>> JoinedDisk::join(ReservationKey key, bool is_registered) {
     co_return co_await disk_.reservations->adopt(key, reserved_.persist());
   }
   CO_TRY_VOID(co_await reserved_.register_own(key));
-  if (disk_.reservations->multipaths().empty()) co_return Result<>{};
   // A failed path still has the key that this host registered when it last left (left_key_of()). No fence would remove
   // that key.
-  bool aborted = false;
-  co_return co_await reserved_.remove_key(ReservationKey(left_key_of(disk_.host)), aborted);
+  if (!disk_.reservations->multipaths().empty())
+    CO_TRY_VOID(co_await reserved_.remove_key(ReservationKey(left_key_of(disk_.host))));
+  co_return Result<>{};
 }
 
 Task<Result<>> JoinedDisk::give_up() {
@@ -69,8 +69,7 @@ Task<Result<>> JoinedDisk::clear_stale(std::set<ReservationKey>& removed) {
   const auto is_life = [](ReservationKey key) { return is_life_key(key.value); };
   for (const ReservationKey key : keys.keys) {
     if (is_life(key) || key == reserved_.own() || removed.contains(key)) continue;
-    bool aborted = false;
-    CO_TRY_VOID(co_await reserved_.remove_key(key, aborted));
+    CO_TRY_VOID(co_await reserved_.remove_key(key));
     removed.insert(key);
   }
   if (std::ranges::any_of(keys.keys, is_life)) co_return co_await give_up();

@@ -50,8 +50,8 @@ Task<Result<>> ReservationFencer::maintain(Users users) {
                       std::ranges::find(others, state.holder.value) != others.end();
   if (state.type != ReservationType::write_exclusive_registrants_only || in_use) co_return Result<>{};
   disk_.log().info("taking the reservation over from key {:016x}, whose node has left", state.holder.value);
-  bool aborted = false;
-  co_return co_await disk_.remove_key(state.holder, aborted);
+  CO_TRY_VOID(co_await disk_.remove_key(state.holder));
+  co_return Result<>{};
 }
 
 Task<Result<>> ReservationFencer::leave(bool last) {
@@ -61,10 +61,8 @@ Task<Result<>> ReservationFencer::leave(bool last) {
   CO_TRY(RegisteredKeys keys, co_await disk_.reservations().read_keys());
   const ReservationKey own = disk_.own();
   const bool reserved = state.type == ReservationType::write_exclusive_registrants_only;
-  if (last && reserved && keys.contains(own) && state.holder != own) {
-    bool aborted = false;
-    CO_TRY_VOID(co_await disk_.remove_key(state.holder, aborted));
-  }
+  if (last && reserved && keys.contains(own) && state.holder != own)
+    CO_TRY_VOID(co_await disk_.remove_key(state.holder));
   // Unregistering would end the reservation, and let the fenced write until another one is made.
   if (state.holder == own && !last) {
     disk_.act_as({});

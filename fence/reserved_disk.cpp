@@ -93,10 +93,8 @@ Task<Result<ReservationState>> ReservedDisk::keep_in_force(const std::vector<std
   CO_TRY_VOID(co_await reservations_.adopt(own_, persist()));
   // A fenced key can reappear: its host was registering a path, and lost the path before it could unregister. The
   // host's next incarnation could write through that path under the old key.
-  for (const ReservationKey key : keys.keys) {
-    bool aborted = false;
-    if (reserved && fenced_.contains(key)) CO_TRY_VOID(co_await remove_key(key, aborted));
-  }
+  for (const ReservationKey key : keys.keys)
+    if (reserved && fenced_.contains(key)) CO_TRY_VOID(co_await remove_key(key));
   const bool all_here =
       std::ranges::all_of(members, [&](std::uint64_t key) { return keys.contains(ReservationKey(key)); });
   if (!reserved && all_here) CO_TRY_VOID(co_await reserve_if_free());
@@ -109,13 +107,12 @@ cluster::Fencer::Sighting ReservedDisk::sighting(std::uint64_t key) const {
   return last_reserved_ ? Sighting::barred : Sighting::missing;
 }
 
-/// `aborted` is true if the victim has no command in flight any more.
-Task<Result<>> ReservedDisk::remove_key(ReservationKey victim, bool& aborted) {
-  aborted = false;
+Task<Result<bool>> ReservedDisk::remove_key(ReservationKey victim) {
+  bool aborted = false;
   for (int attempt = 0; attempt < kAttempts; ++attempt) {
     CO_TRY(RegisteredKeys keys, co_await reservations_.read_keys());
     if (!keys.contains(own_)) co_return std::unexpected(co_await why_unregistered());
-    if (!keys.contains(victim)) co_return Result<>{};
+    if (!keys.contains(victim)) co_return aborted;
     const bool with_abort = can_.preempt_and_abort.value_or(true);
     const Result<> done = with_abort ? co_await reservations_.preempt_and_abort(own_, victim)
                                      : co_await reservations_.preempt(own_, victim);
@@ -124,7 +121,7 @@ Task<Result<>> ReservedDisk::remove_key(ReservationKey victim, bool& aborted) {
     if (!done && with_abort && (done.error().code() == EOPNOTSUPP || attempt == kAttempts / 2))
       can_.preempt_and_abort = false;
     else if (!done && !is_open(done.error()))
-      co_return done;
+      co_return std::unexpected(done.error());
   }
   co_return fail_device(EAGAIN, "key {:016x} is still registered after {} attempts to remove it", victim.value,
                         kAttempts);
@@ -154,8 +151,7 @@ Task<Result<RegisteredKeys>> ReservedDisk::check_fenced(ReservationKey victim) {
 }
 
 Task<Result<RegisteredKeys>> ReservedDisk::fence(ReservationKey victim) {
-  bool aborted = false;
-  CO_TRY_VOID(co_await remove_key(victim, aborted));
+  CO_TRY(const bool aborted, co_await remove_key(victim));
   fenced_.insert(victim);
   // Another node may have removed the key, and have died before it aborted what was in flight.
   if (!aborted) CO_TRY_VOID(co_await settle_in_flight());

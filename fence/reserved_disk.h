@@ -40,8 +40,8 @@ class ReservedDisk {
                                                std::function<Task<Result<>>()> reregister);
   /// What keep_in_force() last found.
   cluster::Fencer::Sighting sighting(std::uint64_t key) const;
-  /// On success the key is gone. `aborted` is true if the victim has no command in flight any more.
-  Task<Result<>> remove_key(ReservationKey victim, bool& aborted);
+  /// On success the key is gone. Returns true if the victim has no command in flight any more.
+  Task<Result<bool>> remove_key(ReservationKey victim);
   /// Returns when all commands that any node has sent so far are complete or aborted, as far as the disk can confirm.
   Task<Result<>> settle_in_flight();
   /// Removes the key, and makes sure that its nexus has no command in flight.

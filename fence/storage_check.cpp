@@ -268,13 +268,10 @@ Task<Result<>> StorageChecker::run() {
                  device_.name(), kOtherMethods);
 }
 
-Task<Result<>> write_directly(Device& device, std::uint64_t offset_bytes, WriteSpan sector) {
-  co_return co_await device.write(offset_bytes, sector, WriteMode::cached);
-}
 }  // namespace
 
 WriteSector direct_writer(Device& device) {
-  return [&device](std::uint64_t offset, WriteSpan sector) { return write_directly(device, offset, sector); };
+  return [&device](std::uint64_t offset, WriteSpan sector) { return device.write(offset, sector, WriteMode::cached); };
 }
 
 Error writes_without_key(const std::string& node) {

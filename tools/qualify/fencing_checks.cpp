@@ -78,7 +78,6 @@ class FencingChecker {
   Task<Result<>> preempt_on(std::size_t index);
   Task<Result<>> fence_other(std::size_t index);
   Task<Result<bool>> try_writes(const Path& path, std::uint64_t seed);
-  Task<Result<>> try_writes_while_fenced(std::uint64_t seed);
   Task<Result<>> be_fenced();
   Task<Result<>> fence_each_other();
 
@@ -224,8 +223,7 @@ Task<Result<>> FencingChecker::preempt_on(std::size_t index) {
   const Path& path = bench_.disk.paths()[index];
   CO_TRY(ReservedDisk disk, co_await reserved_disk_of(executor_, path, own_));
   const Time began = bench_.now();
-  bool aborted = false;
-  CO_TRY_VOID(co_await disk.remove_key(other_, aborted));
+  CO_TRY(const bool aborted, co_await disk.remove_key(other_));
   const bool reset = !aborted && co_await path.reservations()->reset_logical_unit();
   if (!aborted && !reset) CO_TRY_VOID(co_await disk.settle_in_flight());
   CO_TRY_VOID(co_await disk.check_fenced(other_));
@@ -289,14 +287,6 @@ Task<Result<bool>> FencingChecker::try_writes(const Path& path, std::uint64_t se
   co_return true;
 }
 
-Task<Result<>> FencingChecker::try_writes_while_fenced(std::uint64_t seed) {
-  for (const Path& path : bench_.disk.paths()) {
-    CO_TRY(const bool intact, co_await try_writes(path, seed));
-    if (!intact) break;
-  }
-  co_return Result<>{};
-}
-
 /// This host writes on all paths while the other one fences it.
 Task<Result<>> FencingChecker::be_fenced() {
   const Extent data = meeting_.own_data();
@@ -316,8 +306,13 @@ Task<Result<>> FencingChecker::be_fenced() {
   stop = true;
   co_await writers.join();
   CO_TRY_VOID(told);
-  if (told->value("fenced", false)) CO_TRY_VOID(co_await try_writes_while_fenced(seed));
-  if (told->value("fenced", false)) CO_TRY_VOID(co_await bench_.disk.reconnect());
+  if (told->value("fenced", false)) {
+    for (const Path& path : bench_.disk.paths()) {
+      CO_TRY(const bool intact, co_await try_writes(path, seed));
+      if (!intact) break;
+    }
+    CO_TRY_VOID(co_await bench_.disk.reconnect());
+  }
   for (const Path& path : bench_.disk.paths())
     CO_TRY_VOID(co_await register_path(executor_, path, own_));
   co_return co_await meeting_.post(json::object());

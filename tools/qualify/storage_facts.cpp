@@ -22,10 +22,7 @@ namespace {
 namespace files = std::filesystem;
 
 std::string hexadecimal(std::span<const std::byte> bytes) {
-  std::string text;
-  for (const std::byte byte : bytes)
-    text += fmt::format("{:02x}", std::to_integer<unsigned>(byte));
-  return text;
+  return fmt::format("{:02x}", fmt::join(bytes, ""));
 }
 
 void copy_setting(json& into, const std::string& name, const files::path& file) {
