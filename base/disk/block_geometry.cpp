@@ -2,31 +2,27 @@
 
 #include <algorithm>
 #include <cstring>
-#include <fstream>
-#include <optional>
 
 #include <linux/fs.h>
 #include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <sys/sysmacros.h>
 
+#include "base/first_line.h"
+#include "base/parse_number.h"
+
 namespace corral {
 
 namespace {
 /// First line of a file of the device's queue folder in sysfs; a partition has its disk's.
-std::optional<std::string> read_queue_setting(dev_t device, const char* setting) {
-  std::string folder = fmt::format("/sys/dev/block/{}:{}", major(device), minor(device));
-  for (const char* queue : {"queue", "../queue"}) {
-    std::ifstream file(fmt::format("{}/{}/{}", folder, queue, setting));
-    std::string line;
-    if (std::getline(file, line)) return line;
-  }
-  return std::nullopt;
+std::string read_queue_setting(dev_t device, const char* setting) {
+  const std::string directory = fmt::format("/sys/dev/block/{}:{}", major(device), minor(device));
+  const std::string own = first_line(directory + "/queue/" + setting);
+  return own.empty() ? first_line(directory + "/../queue/" + setting) : own;
 }
 
 std::uint64_t read_queue_number(dev_t device, const char* setting) {
-  std::optional<std::string> text = read_queue_setting(device, setting);
-  return text ? std::strtoull(text->c_str(), nullptr, 10) : 0;
+  return parse_number(read_queue_setting(device, setting)).value_or(0);
 }
 
 template <class Number>

@@ -3,7 +3,6 @@
 #include <algorithm>
 #include <filesystem>
 #include <fstream>
-#include <sstream>
 #include <vector>
 
 #include <fmt/format.h>
@@ -29,14 +28,6 @@ namespace filesystem = std::filesystem;
 constexpr std::string_view kInMemory = "/memfd:";
 constexpr std::string_view kServed = "/corral:";
 
-std::vector<std::string> words_of(const std::string& line) {
-  std::istringstream stream(line);
-  std::vector<std::string> words;
-  for (std::string word; stream >> word;)
-    words.push_back(word);
-  return words;
-}
-
 std::string backing_file_of(const filesystem::path& device) {
   return first_line("/sys/block" / device.filename() / "loop/backing_file");
 }
@@ -49,9 +40,9 @@ void add_mounts(dev_t device, std::vector<std::string>& users) {
 void add_swap(dev_t device, std::vector<std::string>& users) {
   std::ifstream swaps("/proc/swaps");
   for (std::string line; std::getline(swaps, line);) {
-    std::vector<std::string> words = words_of(line);
+    const std::string path = line.substr(0, line.find_first_of(" \t"));
     struct stat status{};
-    if (!words.empty() && stat(words[0].c_str(), &status) == 0 && S_ISBLK(status.st_mode) && status.st_rdev == device)
+    if (stat(path.c_str(), &status) == 0 && S_ISBLK(status.st_mode) && status.st_rdev == device)
       users.emplace_back("used as swap");
   }
 }

@@ -5,6 +5,8 @@
 #include <limits>
 #include <type_traits>
 
+#include "base/disk/transfer_check.h"
+
 namespace corral {
 
 namespace {
@@ -14,14 +16,6 @@ constexpr std::uint64_t kSmallCommandBytes = 128 << 10;
 /// One command may exceed the window, so larger ones than these are cut into pieces.
 constexpr std::uint64_t kUncutBytesWhenSlow = 1 << 20;
 constexpr std::uint64_t kUncutBytesWhenFast = 4 << 20;
-
-template <class Span>
-std::uint64_t total_size(std::span<const Span> spans) {
-  std::uint64_t bytes = 0;
-  for (const Span& span : spans)
-    bytes += span.size();
-  return bytes;
-}
 
 template <class Span>
 std::vector<std::vector<Span>> cut_into_pieces(std::span<const Span> spans, std::size_t piece_bytes) {

@@ -4,6 +4,7 @@
 #include <vector>
 
 #include "base/async/sync.h"
+#include "base/disk/transfer_check.h"
 #include "base/memory/aligned_buffer.h"
 
 namespace corral {
@@ -14,16 +15,6 @@ struct KeptMemoryDevice::Transfer {
   AlignedBuffer memory;
   Completion<Result<>> done;
 };
-
-namespace {
-template <class Span>
-std::size_t bytes_in(std::span<const Span> spans) {
-  std::size_t bytes = 0;
-  for (const Span& span : spans)
-    bytes += span.size();
-  return bytes;
-}
-}  // namespace
 
 Task<void> KeptMemoryDevice::read_there(std::uint64_t offset_bytes, std::shared_ptr<Transfer> transfer) {
   transfer->done.set(co_await device_.read(offset_bytes, transfer->memory.span()));
@@ -36,7 +27,7 @@ Task<void> KeptMemoryDevice::write_there(std::uint64_t offset_bytes, WriteMode m
 
 Task<Result<>> KeptMemoryDevice::read(std::uint64_t offset_bytes, std::span<const ReadSpan> spans) {
   const std::vector<ReadSpan> kept(spans.begin(), spans.end());
-  auto transfer = std::make_shared<Transfer>(executor_, bytes_in(spans));
+  auto transfer = std::make_shared<Transfer>(executor_, total_size(spans));
   transfers_.spawn(read_there(offset_bytes, transfer));
   CO_TRY_VOID(co_await transfer->done.wait());
   auto from = transfer->memory.span().begin();
@@ -48,7 +39,7 @@ Task<Result<>> KeptMemoryDevice::read(std::uint64_t offset_bytes, std::span<cons
 }
 
 Task<Result<>> KeptMemoryDevice::write(std::uint64_t offset_bytes, std::span<const WriteSpan> spans, WriteMode mode) {
-  auto transfer = std::make_shared<Transfer>(executor_, bytes_in(spans));
+  auto transfer = std::make_shared<Transfer>(executor_, total_size(spans));
   auto to = transfer->memory.span().begin();
   for (const WriteSpan& span : spans)
     to = std::ranges::copy(span, to).out;

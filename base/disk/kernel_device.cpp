@@ -168,26 +168,16 @@ bool takes_direct_sectors(int descriptor) {
   return pread(descriptor, buffer.data(), buffer.size(), kSectorBytes) >= 0;
 }
 
-struct OpenedFile {
-  FileDescriptor file;
-  bool direct;
-};
-
-Result<OpenedFile> open_file(const std::string& path, int flags, StorageOptions options) {
+/// Falls back to the page cache where the filesystem cannot transfer single sectors directly.
+Result<FileDescriptor> open_file(const std::string& path, int flags, StorageOptions options) {
   FileDescriptor file(open(path.c_str(), flags));
-  bool direct = (flags & O_DIRECT) != 0;
-  if (!file && errno == EINVAL && direct) {
-    direct = false;
-    file = FileDescriptor(open(path.c_str(), flags & ~O_DIRECT));
-  }
+  if (!file && errno == EINVAL) file = FileDescriptor(open(path.c_str(), flags & ~O_DIRECT));
   if (!file) return fail(errno, "cannot open {}: {}", path, std::strerror(errno));
   if (options.exclusive) TRY_VOID(lock_file(path, file.get(), options));
-  if (direct && !takes_direct_sectors(file.get())) {
-    direct = false;
-    if (fcntl(file.get(), F_SETFL, fcntl(file.get(), F_GETFL) & ~O_DIRECT) != 0)
-      return fail(errno, "{}: cannot leave direct mode: {}", path, std::strerror(errno));
-  }
-  return OpenedFile{std::move(file), direct};
+  const int mode = fcntl(file.get(), F_GETFL);
+  if ((mode & O_DIRECT) != 0 && !takes_direct_sectors(file.get()) && fcntl(file.get(), F_SETFL, mode & ~O_DIRECT) != 0)
+    return fail(errno, "{}: cannot leave direct mode: {}", path, std::strerror(errno));
+  return file;
 }
 
 std::unique_ptr<IoQueue> open_queue(EventLoop& loop, unsigned depth) {
@@ -225,19 +215,18 @@ Result<std::unique_ptr<KernelDevice>> KernelDevice::open(EventLoop& loop, const 
   struct stat status{};
   if (stat(path.c_str(), &status) != 0) return fail(errno, "cannot open {}: {}", path, std::strerror(errno));
   int flags = (options.read_only ? O_RDONLY : O_RDWR) | O_CLOEXEC | O_DIRECT;
-  OpenedFile opened{FileDescriptor(), true};
+  FileDescriptor file;
   FileDescriptor claim;
   if (options.inherited.image >= 0) {
-    opened.file = FileDescriptor(fcntl(options.inherited.image, F_DUPFD_CLOEXEC, 0));
-    if (!opened.file) return fail(errno, "cannot open {}: {}", path, std::strerror(errno));
-    opened.direct = (fcntl(opened.file.get(), F_GETFL) & O_DIRECT) != 0;
+    file = FileDescriptor(fcntl(options.inherited.image, F_DUPFD_CLOEXEC, 0));
+    if (!file) return fail(errno, "cannot open {}: {}", path, std::strerror(errno));
   } else if (S_ISBLK(status.st_mode)) {
     if (options.exclusive && !options.claimed) {
       TRY(claim, open_block_device(path, O_RDONLY | O_CLOEXEC, true));
     }
-    TRY(opened.file, open_block_device(path, flags, false));
+    TRY(file, open_block_device(path, flags, false));
   } else if (S_ISREG(status.st_mode)) {
-    TRY(opened, open_file(path, flags, options));
+    TRY(file, open_file(path, flags, options));
   } else if (S_ISDIR(status.st_mode)) {
     return fail(EISDIR,
                 "{} is a directory, not a device or image file; findmnt {} shows the device of a mounted volume", path,
@@ -245,23 +234,22 @@ Result<std::unique_ptr<KernelDevice>> KernelDevice::open(EventLoop& loop, const 
   } else {
     return fail(ENOTBLK, "{} is neither a block device nor a file", path);
   }
-  TRY(DeviceGeometry geometry, read_geometry(opened.file.get(), path));
+  TRY(DeviceGeometry geometry, read_geometry(file.get(), path));
   geometry.read_only |= options.read_only;
   // A disk may gain a cache while it is open. The kernel drops a flush that it takes to be needless
   // (submit_bio_noacct() in block/blk-core.c), so every flush is passed on.
   geometry.volatile_write_cache = true;
-  return std::unique_ptr<KernelDevice>(new KernelDevice(loop, path, std::move(claim), std::move(opened.file),
-                                                        opened.direct, S_ISBLK(status.st_mode), geometry,
+  return std::unique_ptr<KernelDevice>(new KernelDevice(loop, path, std::move(claim), std::move(file),
+                                                        S_ISBLK(status.st_mode), geometry,
                                                         open_queue(loop, options.queue_depth)));
 }
 
-KernelDevice::KernelDevice(EventLoop& loop, std::string name, FileDescriptor claim, FileDescriptor file, bool direct,
+KernelDevice::KernelDevice(EventLoop& loop, std::string name, FileDescriptor claim, FileDescriptor file,
                            bool is_block_device, DeviceGeometry geometry, std::unique_ptr<IoQueue> queue)
     : executor_(loop.executor()),
       name_(std::move(name)),
       claim_(std::move(claim)),
       file_(std::move(file)),
-      direct_(direct),
       is_block_device_(is_block_device),
       is_on_tgt_(is_block_device && is_on_tgt(name_)),
       geometry_(geometry),
@@ -363,16 +351,11 @@ Task<Result<>> KernelDevice::discard(std::uint64_t offset_bytes, std::uint64_t l
   if (!pass) co_return closed();
   if (length_bytes == 0) co_return Result<>{};
   auto error = std::make_shared<int>(0);
-  co_await helper_.run([error, file = file_.get(), offset_bytes, length_bytes] {
-    struct stat status{};
-    int result = fstat(file, &status);
-    if (result == 0 && S_ISBLK(status.st_mode)) {
-      std::uint64_t range[2] = {offset_bytes, length_bytes};
-      result = ioctl(file, BLKDISCARD, range);
-    } else if (result == 0) {
-      result = fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, static_cast<off_t>(offset_bytes),
-                         static_cast<off_t>(length_bytes));
-    }
+  co_await helper_.run([error, file = file_.get(), is_block_device = is_block_device_, offset_bytes, length_bytes] {
+    std::uint64_t range[2] = {offset_bytes, length_bytes};
+    const int result = is_block_device ? ioctl(file, BLKDISCARD, range)
+                                       : fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE,
+                                                   static_cast<off_t>(offset_bytes), static_cast<off_t>(length_bytes));
     if (result != 0) *error = errno;
   });
   if (*error != 0) {

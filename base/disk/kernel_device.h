@@ -30,8 +30,6 @@ class KernelDevice final : public StorageDevice {
 
   const std::string& name() const override { return name_; }
   const DeviceGeometry& geometry() const override { return geometry_; }
-  /// False where the filesystem under an image file refused O_DIRECT.
-  bool direct() const { return direct_; }
   const IoQueue& queue() const { return *queue_; }
   std::string remark() const override { return queue_->remark(); }
   DeviceInheritance inheritance() const override { return {.image = is_block_device_ ? -1 : file_.get()}; }
@@ -55,8 +53,8 @@ class KernelDevice final : public StorageDevice {
   LifeLocks* life_locks() override { return life_locks_ ? &*life_locks_ : nullptr; }
 
  private:
-  KernelDevice(EventLoop& loop, std::string name, FileDescriptor claim, FileDescriptor file, bool direct,
-               bool is_block_device, DeviceGeometry geometry, std::unique_ptr<IoQueue> queue);
+  KernelDevice(EventLoop& loop, std::string name, FileDescriptor claim, FileDescriptor file, bool is_block_device,
+               DeviceGeometry geometry, std::unique_ptr<IoQueue> queue);
   template <class Span>
   Task<Result<>> transfer(IoRequest::Kind kind, std::uint64_t offset_bytes, std::span<const Span> spans,
                           std::uint64_t length_bytes, CompletionHook* completion_hook = nullptr);
@@ -67,7 +65,6 @@ class KernelDevice final : public StorageDevice {
   std::string name_;
   FileDescriptor claim_;  ///< open with O_EXCL, besides file_
   FileDescriptor file_;
-  bool direct_;
   bool is_block_device_;
   bool is_on_tgt_;
   DeviceGeometry geometry_;

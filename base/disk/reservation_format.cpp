@@ -15,19 +15,18 @@ bool takes_type(Action action) {
          action == Action::preempt_and_abort;
 }
 
+/// The index is NVMe's number for the type (NVMe 1.4 figure 249), and the value is SCSI's.
+constexpr std::array kTypes{ReservationType::none,
+                            ReservationType::write_exclusive,
+                            ReservationType::exclusive_access,
+                            ReservationType::write_exclusive_registrants_only,
+                            ReservationType::exclusive_access_registrants_only,
+                            ReservationType::write_exclusive_all_registrants,
+                            ReservationType::exclusive_access_all_registrants};
+
 Result<ReservationType> type_of(std::uint64_t number) {
-  auto type = static_cast<ReservationType>(number);
-  switch (type) {
-    case ReservationType::write_exclusive:
-    case ReservationType::exclusive_access:
-    case ReservationType::write_exclusive_registrants_only:
-    case ReservationType::exclusive_access_registrants_only:
-    case ReservationType::write_exclusive_all_registrants:
-    case ReservationType::exclusive_access_all_registrants:
-      return type;
-    case ReservationType::none:
-      break;
-  }
+  const auto type = static_cast<ReservationType>(number);
+  if (type != ReservationType::none && std::ranges::count(kTypes, type) != 0) return type;
   return fail(EPROTO, "a reservation of the unknown type {} is reported", number);
 }
 
@@ -39,15 +38,7 @@ std::uint64_t get_little(Bytes data, std::size_t offset, std::size_t bytes) {
   return value;
 }
 
-/// NVMe 1.4 figure 249 has types of its own numbering.
 Result<ReservationType> nvme_type_of(std::uint64_t number) {
-  constexpr std::array kTypes{ReservationType::none,
-                              ReservationType::write_exclusive,
-                              ReservationType::exclusive_access,
-                              ReservationType::write_exclusive_registrants_only,
-                              ReservationType::exclusive_access_registrants_only,
-                              ReservationType::write_exclusive_all_registrants,
-                              ReservationType::exclusive_access_all_registrants};
   if (number >= kTypes.size()) return fail(EPROTO, "a reservation of the unknown NVMe type {} is reported", number);
   return kTypes[number];
 }

@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <sys/stat.h>
 
+#include "base/disk/byte_lock.h"
 #include "base/disk/open_device.h"
 #include "base/fnv.h"
 
@@ -26,10 +27,7 @@ FileDescriptor open_return_lock() {
 
 /// Each device has one byte of the file.
 bool lock_byte_of(const std::string& device, const FileDescriptor& file, int command, short type) {
-  struct flock range{};
-  range.l_type = type;
-  range.l_start = static_cast<off_t>(fnv1a(absolute_device_name(device).value_or(device)) >> 2);
-  range.l_len = 1;
+  struct flock range = lock_on_bytes(type, fnv1a(absolute_device_name(device).value_or(device)) >> 2);
   return TEMP_FAILURE_RETRY(fcntl(file.get(), command, &range)) == 0;
 }
 }  // namespace
@@ -56,8 +54,7 @@ ReturnLock ReturnLock::adopt(FileDescriptor file) {
 }
 
 void ReturnLock::release() {
-  struct flock all{};
-  all.l_type = F_UNLCK;
+  struct flock all = lock_on_bytes(F_UNLCK, 0, 0);
   if (file_) fcntl(file_.get(), F_OFD_SETLK, &all);
   file_ = FileDescriptor();
 }

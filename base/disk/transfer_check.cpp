@@ -9,13 +9,11 @@ template <class Span>
 std::uint64_t total_aligned_bytes(const Device& device, std::uint64_t offset_bytes, std::span<const Span> spans) {
   const std::uint64_t sector_bytes = device.geometry().sector_bytes;
   CHECK_INVARIANT(offset_bytes % sector_bytes == 0);
-  std::uint64_t total = 0;
   for (const Span& span : spans) {
     CHECK_INVARIANT(span.size() % sector_bytes == 0);
     CHECK_INVARIANT(reinterpret_cast<std::uintptr_t>(span.data()) % sector_bytes == 0);
-    total += span.size();
   }
-  return total;
+  return total_size(spans);
 }
 
 bool within(const Device& device, std::uint64_t offset_bytes, std::uint64_t length_bytes) {
@@ -29,17 +27,14 @@ std::unexpected<Error> past_end(const Device& device, int code, const char* oper
                      operation, length_bytes, offset_bytes, device.geometry().size_bytes);
 }
 
-std::unexpected<Error> read_only(const Device& device, const char* operation, std::uint64_t offset_bytes) {
-  return fail_device(EROFS, "{}: {} at offset {} refused: the device is open read-only", device.name(), operation,
-                     offset_bytes);
-}
-
 /// What holds for every way to change the device's contents.
 Result<> check_change(const Device& device, const char* operation, int code_past_end, std::uint64_t offset_bytes,
                       std::uint64_t length_bytes) {
   const std::uint64_t sector_bytes = device.geometry().sector_bytes;
   CHECK_INVARIANT(offset_bytes % sector_bytes == 0 && length_bytes % sector_bytes == 0);
-  if (device.geometry().read_only) return read_only(device, operation, offset_bytes);
+  if (device.geometry().read_only)
+    return fail_device(EROFS, "{}: {} at offset {} refused: the device is open read-only", device.name(), operation,
+                       offset_bytes);
   if (!within(device, offset_bytes, length_bytes))
     return past_end(device, code_past_end, operation, offset_bytes, length_bytes);
   return {};

@@ -9,6 +9,14 @@
 
 namespace corral {
 
+template <class Span>
+std::uint64_t total_size(std::span<const Span> spans) {
+  std::uint64_t bytes = 0;
+  for (const Span& span : spans)
+    bytes += span.size();
+  return bytes;
+}
+
 /// Total length in bytes of a read that may go ahead. Misalignment of offset, length or memory is a bug (checked).
 Result<std::uint64_t> check_read(const Device& device, std::uint64_t offset_bytes, std::span<const ReadSpan> spans);
 /// Total length in bytes of a write that may go ahead.

@@ -1,11 +1,12 @@
 #include "base/disk/dm/lvm_metadata.h"
 
 #include <algorithm>
-#include <charconv>
 #include <map>
 #include <vector>
 
 #include <boost/crc.hpp>
+
+#include "base/parse_number.h"
 
 namespace corral {
 
@@ -102,10 +103,7 @@ class LvmSettings {
     return found != values_.end() && index < found->second.size() ? found->second[index] : "";
   }
   std::uint64_t number(const std::string& path, std::size_t index = 0) const {
-    const std::string_view digits = text(path, index);
-    std::uint64_t value = 0;
-    std::from_chars(digits.begin(), digits.end(), value);
-    return value;
+    return parse_number(text(path, index)).value_or(0);
   }
   /// The UUID of a section, without the dashes that only the text has.
   std::string id(const std::string& section) const {

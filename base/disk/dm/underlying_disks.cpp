@@ -31,6 +31,11 @@ bool is_multipath(const files::path& directory) {
   return first_line(directory / "dm" / "uuid").starts_with("mpath-");
 }
 
+/// A device-mapper device, other than a multipath device.
+bool is_map(const files::path& directory) {
+  return has(directory, "dm") && !is_multipath(directory);
+}
+
 /// Fails with ENODEV if one has disappeared. Skipping it would forget a disk that nodes may write to.
 Result<std::vector<files::path>> slaves_of(const files::path& directory) {
   std::vector<files::path> slaves;
@@ -58,54 +63,40 @@ Result<dev_t> number_of(const files::path& directory) {
   return makedev(static_cast<unsigned>(*high), static_cast<unsigned>(*low));
 }
 
-class Walk {
- public:
-  explicit Walk(const MapTypes& types) : types_(types) {}
-
-  Result<> visit(const files::path& directory) {
-    if (has(directory, "partition")) return visit(directory.parent_path());
-    if (has(directory, "dm") && !is_multipath(directory)) return visit_map(directory);
-    return add(directory);
-  }
-  std::vector<UnderlyingDisk> take() {
-    std::ranges::sort(disks_, {}, [](const UnderlyingDisk& disk) { return std::tie(disk.identity, disk.name); });
-    return std::move(disks_);
-  }
-
- private:
-  Result<> visit_map(const files::path& directory) {
-    const std::string name = first_line(directory / "dm" / "name");
-    TRY(const dev_t number, number_of(directory));
-    TRY(const std::vector<std::string> types, types_(number));
-    for (const std::string& type : types)
-      if (type != "linear" && type != "striped")
-        return fail(EOPNOTSUPP, "{} is mapped by \"{}\", but reservations work only with \"linear\" and \"striped\"",
-                    name, type);
+Result<UnderlyingDisk> disk_at(const files::path& directory) {
+  UnderlyingDisk disk{.identity = disk_identity(directory), .name = directory.filename(), .paths = {}};
+  if (is_multipath(directory)) {
+    // Unlike a disk, a path may be gone, and so may all of them.
+    for (const FoundPath& path : find_paths_of(directory))
+      disk.paths.push_back(path.name);
+  } else {
     TRY(const std::vector<files::path> slaves, slaves_of(directory));
-    if (slaves.empty()) return fail(EOPNOTSUPP, "{} has no underlying disk", name);
-    for (const files::path& slave : slaves)
-      TRY_VOID(visit(slave));
+    if (!slaves.empty()) return fail(EOPNOTSUPP, "{} is stacked on other disks, but not by device-mapper", disk.name);
+    disk.paths.push_back(disk.name);
+  }
+  return disk;
+}
+
+Result<> add_disks_under(const files::path& directory, const MapTypes& types_of, std::vector<UnderlyingDisk>& disks) {
+  if (has(directory, "partition")) return add_disks_under(directory.parent_path(), types_of, disks);
+  if (!is_map(directory)) {
+    TRY(UnderlyingDisk disk, disk_at(directory));
+    if (std::ranges::count(disks, disk.name, &UnderlyingDisk::name) == 0) disks.push_back(std::move(disk));
     return {};
   }
-
-  Result<> add(const files::path& directory) {
-    UnderlyingDisk disk{.identity = disk_identity(directory), .name = directory.filename(), .paths = {}};
-    if (is_multipath(directory)) {
-      // Unlike a disk, a path may be gone, and so may all of them.
-      for (const FoundPath& path : find_paths_of(directory))
-        disk.paths.push_back(path.name);
-    } else {
-      TRY(const std::vector<files::path> slaves, slaves_of(directory));
-      if (!slaves.empty()) return fail(EOPNOTSUPP, "{} is stacked on other disks, but not by device-mapper", disk.name);
-      disk.paths.push_back(disk.name);
-    }
-    if (std::ranges::find(disks_, disk.name, &UnderlyingDisk::name) == disks_.end()) disks_.push_back(std::move(disk));
-    return {};
-  }
-
-  const MapTypes& types_;
-  std::vector<UnderlyingDisk> disks_;
-};
+  const std::string name = first_line(directory / "dm" / "name");
+  TRY(const dev_t number, number_of(directory));
+  TRY(const std::vector<std::string> types, types_of(number));
+  for (const std::string& type : types)
+    if (type != "linear" && type != "striped")
+      return fail(EOPNOTSUPP, "{} is mapped by \"{}\", but reservations work only with \"linear\" and \"striped\"",
+                  name, type);
+  TRY(const std::vector<files::path> slaves, slaves_of(directory));
+  if (slaves.empty()) return fail(EOPNOTSUPP, "{} has no underlying disk", name);
+  for (const files::path& slave : slaves)
+    TRY_VOID(add_disks_under(slave, types_of, disks));
+  return {};
+}
 
 /// An emulated NVMe, SATA or SAS controller has an ordinary driver, so its PCI IDs tell. The vendors are Amazon,
 /// Google, Microsoft, QEMU (two), VMware, Xen and VirtualBox (pci.ids).
@@ -126,9 +117,10 @@ bool is_below_hypervisor(const files::path& device) {
 Result<std::vector<UnderlyingDisk>> underlying_disks(dev_t device, const files::path& sys, const MapTypes& types) {
   const files::path directory = sysfs_directory_of(device, sys);
   if (directory.empty()) return fail(ENODEV, "sysfs has no device {}:{}", major(device), minor(device));
-  Walk walk(types);
-  TRY_VOID(walk.visit(directory));
-  return walk.take();
+  std::vector<UnderlyingDisk> disks;
+  TRY_VOID(add_disks_under(directory, types, disks));
+  std::ranges::sort(disks, {}, [](const UnderlyingDisk& disk) { return std::tie(disk.identity, disk.name); });
+  return disks;
 }
 
 std::vector<UnderlyingDisk> disks_under(const std::string& device) {
@@ -160,7 +152,7 @@ bool may_fail_over(const std::string& device) {
 
 bool is_part_of_disks(dev_t device, const files::path& sys) {
   const files::path directory = sysfs_directory_of(device, sys);
-  return has(directory, "partition") || (has(directory, "dm") && !is_multipath(directory));
+  return has(directory, "partition") || is_map(directory);
 }
 
 }  // namespace corral

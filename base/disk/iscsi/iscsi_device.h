@@ -46,8 +46,6 @@ class IscsiDevice final : public StorageDevice {
 
   /// For commands that a Device does not have.
   IscsiSession& session() { return *session_; }
-  /// Connections made so far, the first included.
-  std::uint64_t connections() const { return session_->connections(); }
 
  private:
   enum class DiscardWay { none, unmap, write_same };

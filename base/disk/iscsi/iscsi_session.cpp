@@ -199,10 +199,9 @@ Task<Result<std::string>> IscsiSession::resolve_portal() {
 
 Task<Result<>> IscsiSession::connect() {
   CO_TRY(std::string portal, co_await resolve_portal());
-  auto connection = co_await IscsiConnection::connect(loop_, identity_, std::move(portal), target_.timeout);
-  if (!connection) co_return std::unexpected(std::move(connection).error());
-  CO_TRY_VOID(co_await examine(**connection));
-  connection_ = *std::move(connection);
+  CO_TRY(auto connection, co_await IscsiConnection::connect(loop_, identity_, std::move(portal), target_.timeout));
+  CO_TRY_VOID(co_await examine(*connection));
+  connection_ = std::move(connection);
   starts_ = std::make_shared<Semaphore>(executor_, 1);
   ++connections_;
   changed_.notify_all();
@@ -272,17 +271,14 @@ Task<Result<scsi::Capacity>> IscsiSession::read_capacity_on(IscsiConnection& con
 Task<Result<>> IscsiSession::identify(IscsiConnection& connection) {
   CO_TRY(scsi::Capacity capacity, co_await read_capacity_on(connection));
   CO_TRY(std::vector<std::byte> names, co_await read_unit_names(connection));
-  bool first = !capacity_;
-  bool same = !first && capacity.blocks >= capacity_->blocks && capacity.block_bytes == capacity_->block_bytes &&
-              names == unit_names_;
-  if (!first && !same) {
+  if (!capacity_) {
+    capacity_ = capacity;
+    unit_names_ = std::move(names);
+  } else if (capacity.blocks < capacity_->blocks || capacity.block_bytes != capacity_->block_bytes ||
+             names != unit_names_) {
     wrong_disk_ = true;
     co_return fail_device(EIO, "the LUN is now a different disk ({} blocks of {} bytes)", capacity.blocks,
                           capacity.block_bytes);
-  }
-  if (first) {
-    capacity_ = capacity;
-    unit_names_ = std::move(names);
   }
   co_return Result<>{};
 }

@@ -96,7 +96,6 @@ class IscsiSession final : public scsi::Transport {
  private:
   IscsiSession(EventLoop& loop, IscsiName name, std::string shown_name, bool writes);
   Task<Result<>> connect();
-  Task<Result<>> log_in();
   Task<Result<std::string>> resolve_portal();
   Task<Result<>> examine(IscsiConnection& connection);
   Task<Result<>> await_ready(IscsiConnection& connection, bool& power_on);

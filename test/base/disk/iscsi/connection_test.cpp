@@ -94,7 +94,7 @@ TEST_CASE("random I/O over connections that are reset again and again") {
   proxy.reset_after(400'000);
   work_all(loop, *device, 16, 60);
   REQUIRE(proxy.resets() > 5);
-  REQUIRE(device->connections() > 5);
+  REQUIRE(device->session().connections() > 5);
   proxy.reset_after(0);
   must(loop, device->flush());
 }
@@ -159,7 +159,7 @@ TEST_CASE("a target that dies and comes back is written to again, in order") {
   loop.run_until_done(wait_for_all(scope));
   INFO(state.failure);
   REQUIRE(state.failure.empty());
-  REQUIRE(device->connections() >= 4);
+  REQUIRE(device->session().connections() >= 4);
 }
 
 TEST_CASE("after a target's restart no flush vouches for what its cache held") {
