@@ -5,6 +5,7 @@
 #include <cstdint>
 #include <cstdlib>
 #include <fstream>
+#include <functional>
 #include <iterator>
 #include <sstream>
 #include <string_view>
@@ -31,6 +32,11 @@ std::string line_in_status(const std::string& status, std::string_view label) {
   const std::size_t at = status.find(label);
   if (at == std::string::npos) return {};
   return status.substr(at + label.size(), status.find('\n', at + 1) - at - label.size());
+}
+
+/// A set of signals, which is empty if the line is missing.
+std::uint64_t mask_in_status(const std::string& status, std::string_view label) {
+  return std::strtoull(line_in_status(status, label).c_str(), nullptr, 16);
 }
 
 /// The last number of the line, or 0 if the line is missing.
@@ -104,11 +110,7 @@ bool is_being_killed(const std::string& process) {
 
 /// Any fatal signal is turned into a SIGKILL for each thread (complete_signal() in kernel/signal.c).
 bool shows_fatal_signal(const std::string& status) {
-  constexpr std::string_view kPending = "\nSigPnd:\t";
-  const std::size_t at = status.find(kPending);
-  if (at == std::string::npos) return false;
-  const std::uint64_t pending = std::strtoull(status.c_str() + at + kPending.size(), nullptr, 16);
-  return (pending >> (SIGKILL - 1) & 1) != 0;
+  return (mask_in_status(status, "\nSigPnd:\t") >> (SIGKILL - 1) & 1) != 0;
 }
 
 bool is_ending(const std::string& process) {
@@ -123,9 +125,7 @@ bool is_ending(const std::string& process, const std::string& status) {
 
 /// The threads take their own SIGKILLs, and the signal that has caused them stays pending (get_signal()).
 bool shows_deadly_process_signal(const std::string& status) {
-  const auto mask = [&status](std::string_view label) {
-    return std::strtoull(line_in_status(status, label).c_str(), nullptr, 16);
-  };
+  const auto mask = std::bind_front(mask_in_status, std::cref(status));
   std::uint64_t harmless = mask("\nSigBlk:\t") | mask("\nSigIgn:\t") | mask("\nSigCgt:\t");
   for (const int signal : {SIGCHLD, SIGCONT, SIGURG, SIGWINCH, SIGSTOP, SIGTSTP, SIGTTIN, SIGTTOU})
     harmless |= std::uint64_t{1} << (signal - 1);

@@ -65,11 +65,8 @@ class SpawnedPrograms::Child {
   EventLoop::Drained read_output() {
     std::array<char, 1024> bytes;
     const ssize_t got = read(output_.get(), bytes.data(), bytes.size());
-    if (got <= 0) {
-      // The end of what it writes, which it may close long before it ends.
-      if (got == 0 || (errno != EAGAIN && errno != EINTR)) closed_ = true;
-      return EventLoop::Drained::all;
-    }
+    // The child may close its output long before it exits.
+    if (got <= 0) return EventLoop::Drained::all;
     const std::size_t room = kMostOutputBytes - text_.size();
     text_.append(bytes.data(), std::min(room, static_cast<std::size_t>(got)));
     return EventLoop::Drained::more;
@@ -78,7 +75,7 @@ class SpawnedPrograms::Child {
     int status = 0;
     if (status_ || waitpid(pid_, &status, WNOHANG) != pid_) return EventLoop::Drained::all;
     status_ = status;
-    while (!closed_ && read_output() == EventLoop::Drained::more) {
+    while (read_output() == EventLoop::Drained::more) {
     }
     ended_.set();
     return EventLoop::Drained::all;
@@ -91,7 +88,6 @@ class SpawnedPrograms::Child {
   std::unique_ptr<EventLoop::Watch> output_watch_;
   std::unique_ptr<EventLoop::Watch> end_watch_;
   std::string text_;
-  bool closed_ = false;
   std::optional<int> status_;
   Event ended_;
 };
