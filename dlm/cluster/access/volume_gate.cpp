@@ -172,28 +172,20 @@ Task<Result<OpenedVolume>> check_and_open(EventLoop& loop, std::string name, Pur
     CO_TRY(sign, co_await ExclusiveClaimProcess::start(loop, name, *claim));
   }
   CO_TRY(opened.device, co_await open_device(loop, std::move(name), options));
-  if (registers) {
-    if (const Result<> shared = co_await share_key(loop, *opened.device, *claim, sign->member()); !shared) {
-      co_await opened.device->close();
-      co_return std::unexpected(shared.error());
-    }
-  }
+  Result<> usable;
+  if (registers) usable = co_await share_key(loop, *opened.device, *claim, sign->member());
   opened.device->accompany(std::move(sign));
-  if (purpose == Purpose::write || purpose == Purpose::join) {
-    if (const Result<> holds = co_await check_size_after_refresh(*opened.device); !holds) {
-      co_await opened.device->close();
-      co_return std::unexpected(holds.error());
-    }
+  if (usable && (purpose == Purpose::write || purpose == Purpose::join))
+    usable = co_await check_size_after_refresh(*opened.device);
+  if (usable && to_watch) {
+    auto watch = std::make_unique<VacancyWatch>(loop.executor(), std::move(opened.device), *std::move(to_watch));
+    opened.watch = watch.get();
+    opened.device = std::move(watch);
+    usable = co_await opened.watch->begin();
   }
-  if (!to_watch) co_return opened;
-  auto watch = std::make_unique<VacancyWatch>(loop.executor(), std::move(opened.device), *std::move(to_watch));
-  if (const Result<> begun = co_await watch->begin(); !begun) {
-    co_await watch->close();
-    co_return std::unexpected(begun.error());
-  }
-  opened.watch = watch.get();
-  opened.device = std::move(watch);
-  co_return opened;
+  if (usable) co_return opened;
+  co_await opened.device->close();
+  co_return std::unexpected(usable.error());
 }
 
 }  // namespace

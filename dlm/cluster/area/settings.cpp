@@ -109,30 +109,6 @@ Result<> check_agent_option(std::string_view option) {
   return {};
 }
 
-std::unexpected<Error> unknown(std::string_view name) {
-  return fail(EINVAL,
-              "unknown setting '{}': the settings are failure-timeout, quorum, port, fence, fence-agent-options, "
-              "health-program, health-interval, health-failures and mount-options",
-              name);
-}
-
-Result<> set_health(HealthSettings& health, std::string_view name, std::string_view value) {
-  if (name == "health-program") {
-    health.program = value == "none" ? "" : value;
-  } else if (name == "health-interval") {
-    const std::uint64_t seconds = parse_whole_seconds(value).value_or(0);
-    if (seconds == 0 || seconds > 65535) return fail(EINVAL, "{} '{}': must be 1s to 65535s", name, value);
-    health.interval_s = static_cast<std::uint16_t>(seconds);
-  } else if (name == "health-failures") {
-    const auto failures = parse_number<std::uint8_t>(value);
-    if (!failures || *failures == 0) return fail(EINVAL, "{} '{}': must be 1 to 255", name, value);
-    health.failures = *failures;
-  } else {
-    return unknown(name);
-  }
-  return {};
-}
-
 /// Options may be separated by commas or blanks.
 std::string expand_profiles(std::string_view value) {
   std::string words(value);
@@ -195,10 +171,21 @@ Result<Settings> with_setting(Settings settings, std::string_view name, std::str
     settings.fence_agent_options = value;
   } else if (name == "mount-options") {
     settings.mount_options = expand_profiles(value);
-  } else if (name.starts_with("health-")) {
-    TRY_VOID(set_health(settings.health, name, value));
+  } else if (name == "health-program") {
+    settings.health.program = value == "none" ? "" : value;
+  } else if (name == "health-interval") {
+    const std::uint64_t seconds = parse_whole_seconds(value).value_or(0);
+    if (seconds == 0 || seconds > 65535) return fail(EINVAL, "{} '{}': must be 1s to 65535s", name, value);
+    settings.health.interval_s = static_cast<std::uint16_t>(seconds);
+  } else if (name == "health-failures") {
+    const auto failures = parse_number<std::uint8_t>(value);
+    if (!failures || *failures == 0) return fail(EINVAL, "{} '{}': must be 1 to 255", name, value);
+    settings.health.failures = *failures;
   } else {
-    return unknown(name);
+    return fail(EINVAL,
+                "unknown setting '{}': the settings are failure-timeout, quorum, port, fence, fence-agent-options, "
+                "health-program, health-interval, health-failures and mount-options",
+                name);
   }
   TRY_VOID(check_settings(settings));
   return settings;

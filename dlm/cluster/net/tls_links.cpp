@@ -519,14 +519,9 @@ void TlsLinks::connect_to(PeerState& state) {
 /// Takes broken connections away and tells users.
 void TlsLinks::reap() {
   std::vector<std::unique_ptr<Connection>> broken;
-  for (auto entry = connections_.begin(); entry != connections_.end();) {
-    if (entry->second->broken) {
-      broken.push_back(std::move(entry->second));
-      entry = connections_.erase(entry);
-    } else {
-      ++entry;
-    }
-  }
+  for (auto& [number, connection] : connections_)
+    if (connection->broken) broken.push_back(std::move(connection));
+  std::erase_if(connections_, [](const auto& entry) { return entry.second == nullptr; });
   for (const auto& connection : broken) {
     auto peer = peers_.find(connection->peer);
     if (peer != peers_.end() && peer->second.connection == connection->number) {
