@@ -124,7 +124,7 @@ void add_name(const dlm::ResourceName& name, reports::Resource& into) {
   const auto number = parse_hexadecimal(slash == std::string_view::npos ? text : text.substr(slash + 1));
   if (!type || !number) return;
   into.type = type_name(*type);
-  into.number = *number;
+  into.number = number;
 }
 
 reports::Resource describe(const dlm::DumpedResource& resource) {
