@@ -2,6 +2,7 @@
 #include <cstdio>
 #include <cstring>
 #include <filesystem>
+#include <functional>
 #include <iostream>
 #include <memory>
 
@@ -110,9 +111,7 @@ Result<Saved> save_volume(const std::string& device_name, OutputFile& output, im
   options.nodes_lived = !saved.living.empty();
   options.now_seconds = static_cast<std::uint64_t>(std::max<std::int64_t>(0, loop.clock().wall().seconds));
   ProgressBar bar(loop.clock(), isatty(STDERR_FILENO) != 0);
-  options.progress = [&bar](std::string_view phase, std::uint64_t done, std::uint64_t total) {
-    bar.update(phase, done, total);
-  };
+  options.progress = std::bind_front(&ProgressBar::update, &bar);
   auto report = loop.run_until_done(
       image::save_metadata(loop.executor(), watched, std::move(options),
                            [&output](std::span<const std::byte> bytes) { return output.write(bytes); }));
@@ -163,9 +162,7 @@ Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, i
                   image::RestoreOptions options) {
   ProgressBar bar(loop.clock(), isatty(STDERR_FILENO) != 0);
   options.secret = mkfs::new_secret();
-  options.progress = [&bar](std::string_view phase, std::uint64_t done, std::uint64_t total) {
-    bar.update(phase, done, total);
-  };
+  options.progress = std::bind_front(&ProgressBar::update, &bar);
   return loop.run_until_done(image::restore_metadata(device, reader, header, std::move(options)));
 }
 

@@ -184,19 +184,14 @@ int set_account_quota(const QuotaArguments& arguments) {
   json request{{"command", "quota-set"}, {"kind", arguments.kind}, {"id", *id}};
   if (arguments.limit) request["limit"] = *arguments.limit;
   if (arguments.warn) request["warn"] = *arguments.warn;
-  const auto answer = command_quota(arguments, request);
-  if (!answer) return failed(answer.error());
-  if (arguments.json) {
-    fmt::print("{}\n", answer->dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
-    return 0;
-  }
-  // Sizes are kept in blocks, rounded up.
-  const auto block_size = answer->value("block_size", 0u);
-  fmt::print("{} {}: limit {}, warn {}\n", arguments.kind, arguments.account,
-             limit_text(answer->value("limit_blocks", std::uint64_t{0}), block_size),
-             limit_text(answer->value("warn_blocks", std::uint64_t{0}), block_size));
-  warn_where_off(*answer);
-  return 0;
+  return report_answer(command_quota(arguments, request), arguments.json, [&arguments](const json& reply) {
+    // Sizes are kept in blocks, rounded up.
+    const auto block_size = reply.value("block_size", 0u);
+    fmt::print("{} {}: limit {}, warn {}\n", arguments.kind, arguments.account,
+               limit_text(reply.value("limit_blocks", std::uint64_t{0}), block_size),
+               limit_text(reply.value("warn_blocks", std::uint64_t{0}), block_size));
+    warn_where_off(reply);
+  });
 }
 
 struct CheckedQuotas {

@@ -31,28 +31,39 @@ using cluster::OpenedVolume;
 namespace {
 
 /// Opens the device, runs the task that work(loop, volume) makes, and closes it.
-template <class Work>
-Result<> with_device(const std::string& name, cluster::Purpose purpose, Work work) {
+template <class T = void, class Work>
+Result<T> with_device(const std::string& name, cluster::Purpose purpose, Work work) {
   EventLoop loop;
   TRY(const cluster::OpenedVolume opened, loop.run_until_done(cluster::open_volume(loop, name, purpose)));
-  Result<> result = loop.run_until_done(work(loop, opened));
+  Result<T> result = loop.run_until_done(work(loop, opened));
   loop.run_until_done(opened.device->close());
   return result;
 }
 
-Task<Result<>> print_settings(Device& device, std::string name, bool json) {
-  CO_TRY(VolumeReader volume, co_await VolumeReader::open(device));
-  CO_TRY(cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
-  CO_TRY(cluster::Header header, co_await area.read_header());
+Task<Result<cluster::Settings>> read_settings(Device& device) {
+  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
+  CO_TRY(const cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
+  CO_TRY(const cluster::Header header, co_await area.read_header());
+  co_return header.settings;
+}
+
+Result<cluster::Settings> stored_settings(const std::string& device) {
+  return with_device<cluster::Settings>(device, cluster::Purpose::look, [](EventLoop&, const OpenedVolume& volume) {
+    return read_settings(*volume.device);
+  });
+}
+
+Result<> print_settings(const std::string& device, const std::string& name, bool json) {
+  TRY(const cluster::Settings settings, stored_settings(device));
   nlohmann::ordered_json shown;
-  for (const auto& [key, value] : cluster::describe_settings(header.settings)) {
+  for (const auto& [key, value] : cluster::describe_settings(settings)) {
     if (!name.empty() && key != name) continue;
     shown[key] = value;
     if (!json) fmt::print("{}\n", name.empty() ? fmt::format("{} = {}", key, value) : value);
   }
   if (json && !shown.empty()) fmt::print("{}\n", shown.dump(2, ' ', true, nlohmann::json::error_handler_t::replace));
-  if (shown.empty()) co_return fail(EINVAL, "unknown setting '{}'", name);
-  co_return Result<>{};
+  if (shown.empty()) return fail(EINVAL, "unknown setting '{}'", name);
+  return {};
 }
 
 /// A node that died while nodes were fenced in one way cannot be fenced in another: it has no key, or no lock, that
@@ -85,14 +96,6 @@ Result<bool> check_value(const std::string& name, const std::string& value) {
   TRY_VOID(check_programs(settings));
   TRY(const MountArguments arguments, with_volume_options({}, settings.mount_options));
   return arguments.filesystem.quota != QuotaMode::off;
-}
-
-Task<Result<>> read_mount_options(Device& device, std::string& options) {
-  CO_TRY(const VolumeReader volume, co_await VolumeReader::open(device));
-  CO_TRY(const cluster::ClusterArea area, co_await cluster::ClusterArea::find(volume));
-  CO_TRY(const cluster::Header header, co_await area.read_header());
-  options = header.settings.mount_options;
-  co_return Result<>{};
 }
 
 /// A new value replaces the whole list, and with it the profile.
@@ -173,9 +176,7 @@ struct ConfigArguments {
 
 int run_config_get(const ConfigArguments& arguments) {
   const std::string device = device_behind(arguments.device);
-  return report(device, with_device(device, cluster::Purpose::look, [&](EventLoop&, const OpenedVolume& volume) {
-                  return print_settings(*volume.device, arguments.name, arguments.json);
-                }));
+  return report(device, print_settings(device, arguments.name, arguments.json));
 }
 
 int run_config_set(const ConfigArguments& arguments) {
@@ -192,9 +193,7 @@ int run_config_set(const ConfigArguments& arguments) {
   std::string options_before;
   // The change reports any error.
   if (arguments.name == "mount-options")
-    std::ignore = with_device(device, cluster::Purpose::look, [&](EventLoop&, const OpenedVolume& volume) {
-      return read_mount_options(*volume.device, options_before);
-    });
+    options_before = stored_settings(device).value_or(cluster::Settings()).mount_options;
   bool is_exclusive = false;
   Result<> changed = with_device(device, cluster::Purpose::write, [&](EventLoop&, const OpenedVolume& volume) {
     is_exclusive = true;
