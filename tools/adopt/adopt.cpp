@@ -7,14 +7,13 @@
 #include <dirent.h>
 #include <sys/stat.h>
 
-#include "base/ondisk/dinode_times.h"
 #include "base/ondisk/file_tree.h"
 #include "fs/core/names/dirent_block.h"
 #include "journal/offline/offline_transaction.h"
 #include "tools/adopt/group_blocks.h"
 #include "tools/adopt/renew_cluster.h"
 #include "tools/adopt/superblock.h"
-#include "tools/mkfs/options.h"
+#include "tools/mkfs/volume_image.h"
 
 namespace corral {
 
@@ -28,30 +27,15 @@ FileTree area_tree(const VolumeReader& volume, BlockNo dinode) {
   return {geometry, dinode, geometry.blocks_for(cluster::area_file_bytes(geometry.block_size()))};
 }
 
-Dinode area_dinode(const VolumeReader& volume, const FileTree& tree, std::uint64_t formal_ino, WallTime now) {
-  Dinode dinode{};
-  dinode.header.set(MetaType::dinode);
-  dinode.num = {.formal_ino = formal_ino, .addr = tree.dinode().value};
-  dinode.mode = static_cast<std::uint32_t>(S_IFREG | 0600);
-  dinode.nlink = 1u;
-  dinode.size = cluster::area_file_bytes(volume.geometry().block_size());
-  dinode.blocks = tree.blocks();
-  set_all_times(dinode, now);
-  dinode.goal_meta = dinode.goal_data = tree.dinode().value;
-  dinode.flags = kDinodeSystem;
-  dinode.height = static_cast<std::uint16_t>(tree.height());
-  return dinode;
-}
-
 /// Writes the file's blocks, which are free and to which nothing points yet.
-Task<Result<>> write_area_file(const VolumeReader& volume, const FileTree& tree, Dinode dinode,
+Task<Result<>> write_area_file(const VolumeReader& volume, const FileTree& tree, std::uint64_t formal_ino, WallTime now,
                                cluster::Header header) {
   const Geometry& geometry = volume.geometry();
   const std::size_t block_size = geometry.block_size();
   AlignedBuffer file(tree.blocks() * block_size);
   auto block = [&](BlockNo address) { return file.span().subspan((address - tree.dinode()) * block_size, block_size); };
-  view<Dinode>(block(tree.dinode())) = dinode;
-  tree.fill_dinode_pointers(block(tree.dinode()));
+  mkfs::fill_tree_dinode(tree, {.formal_ino = formal_ino, .addr = tree.dinode().value},
+                         cluster::area_file_bytes(geometry.block_size()), now, block(tree.dinode()));
   for (BlockNo address = tree.dinode() + 1; address < tree.first_data(); ++address)
     tree.fill_indirect(address, block(address));
   const std::uint64_t file_begin = geometry.offset_bytes(tree.dinode());
@@ -198,7 +182,7 @@ Task<Result<>> add_area(AdoptionContext context, const VolumeReader& volume, clu
                                      DirectoryEntry{.address = first, .formal_number = formal_ino, .type = DT_REG}));
   CO_TRY_VOID(co_await mark_run(transaction, first, blocks, true));
   CO_TRY_VOID(co_await change_totals(transaction, -static_cast<std::int64_t>(blocks), 1));
-  CO_TRY_VOID(co_await write_area_file(volume, tree, area_dinode(volume, tree, formal_ino, context.now), header));
+  CO_TRY_VOID(co_await write_area_file(volume, tree, formal_ino, context.now, header));
   co_return co_await transaction.commit(context.executor, context.now, context.log);
 }
 

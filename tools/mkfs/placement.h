@@ -69,8 +69,6 @@ struct Placement {
   std::vector<PlacedGroup> groups{};  ///< the nodes' first, then the general ones
   std::vector<NodeFiles> nodes{};
   SystemFiles system{};
-
-  const PlacedGroup& first_general() const { return groups[nodes.size()]; }
 };
 
 /// Options that passed check_options(). EINVAL where they do not suit the device, ENOSPC where it is too small: the

@@ -76,13 +76,40 @@ void append_range(std::vector<WrittenRange>& ranges, BlockNo start, std::uint64_
   }
 }
 
+std::span<const std::byte> bytes_of(const auto& value) {
+  return std::as_bytes(std::span(&value, 1));
+}
+
 void put_block_state(std::span<std::byte> bitmap, std::uint64_t index, BlockState state) {
   const auto shift = static_cast<int>(index % kBlocksPerBitmapByte * 2);
   std::byte& byte = bitmap[index / kBlocksPerBitmapByte];
   byte = (byte & ~(std::byte{3} << shift)) | (std::byte{std::to_underlying(state)} << shift);
 }
 
+Dinode new_dinode(const InodeIdentity& inode, std::uint32_t mode, std::uint32_t flags, WallTime now) {
+  Dinode dinode{};
+  dinode.header.set(MetaType::dinode);
+  dinode.num = inode;
+  dinode.mode = mode;
+  dinode.nlink = 1;
+  dinode.blocks = 1;
+  set_all_times(dinode, now);
+  dinode.goal_meta = dinode.goal_data = inode.addr;
+  dinode.flags = flags;
+  return dinode;
+}
+
 }  // namespace
+
+void fill_tree_dinode(const FileTree& tree, const InodeIdentity& inode, std::uint64_t size, WallTime now,
+                      std::span<std::byte> block) {
+  auto& dinode = view<Dinode>(block);
+  dinode = new_dinode(inode, S_IFREG | 0600, kDinodeSystem, now);
+  dinode.size = size;
+  dinode.blocks = tree.blocks();
+  dinode.height = static_cast<std::uint16_t>(tree.height());
+  tree.fill_dinode_pointers(block);
+}
 
 Result<VolumeImage> VolumeImage::plan(const FormatOptions& options, const DeviceGeometry& device) {
   TRY_VOID(check_options(options));
@@ -127,22 +154,9 @@ void VolumeImage::name_inodes() {
   if (files.cluster_area) system_inodes_.cluster_area = new_inode(files.cluster_area->dinode());
 }
 
-Dinode VolumeImage::new_dinode(const InodeIdentity& inode, std::uint32_t mode, std::uint32_t flags) const {
-  Dinode dinode{};
-  dinode.header.set(MetaType::dinode);
-  dinode.num = inode;
-  dinode.mode = mode;
-  dinode.nlink = 1;
-  dinode.blocks = 1;
-  set_all_times(dinode, options_.now);
-  dinode.goal_meta = dinode.goal_data = inode.addr;
-  dinode.flags = flags;
-  return dinode;
-}
-
 Dinode VolumeImage::new_directory(const InodeIdentity& inode, std::uint32_t mode, std::uint32_t flags,
                                   std::uint32_t subdirectories) const {
-  Dinode dinode = new_dinode(inode, S_IFDIR | mode, flags | kDinodeJournaledData);
+  Dinode dinode = new_dinode(inode, S_IFDIR | mode, flags | kDinodeJournaledData, options_.now);
   dinode.nlink = 2 + subdirectories;
   return dinode;
 }
@@ -153,14 +167,14 @@ void VolumeImage::keep(std::vector<BlockBytes> directory) {
     kept_[first + i] = std::move(directory[i]);
 }
 
-template <class Contents>
-void VolumeImage::keep_stuffed(const InodeIdentity& inode, std::uint32_t payload_format, const Contents& contents) {
+void VolumeImage::keep_stuffed(const InodeIdentity& inode, std::uint32_t payload_format,
+                               std::span<const std::byte> contents) {
   BlockBytes block(geometry().block_size());
   auto& dinode = view<Dinode>(block);
-  dinode = new_dinode(inode, S_IFREG | 0600, kSystemFile);
-  dinode.size = sizeof(contents);
+  dinode = new_dinode(inode, S_IFREG | 0600, kSystemFile, options_.now);
+  dinode.size = contents.size();
   dinode.payload_format = payload_format;
-  std::memcpy(block.data() + sizeof(Dinode), &contents, sizeof(contents));
+  std::ranges::copy(contents, block.begin() + sizeof(Dinode));
   kept_[BlockNo(inode.addr)] = std::move(block);
 }
 
@@ -189,28 +203,21 @@ void VolumeImage::make_directories() {
 
 void VolumeImage::make_small_files() {
   for (const NodeInodes& node : node_inodes_) {
-    keep_stuffed(node.inum_range, 0, InumRange{});
-    keep_stuffed(node.statfs_change, 0, StatfsChange{});
+    keep_stuffed(node.inum_range, 0, bytes_of(InumRange{}));
+    keep_stuffed(node.statfs_change, 0, bytes_of(StatfsChange{}));
   }
   const Totals totals = totals_of(placement_);
-  keep_stuffed(system_inodes_.inum, 0, be64(next_formal_ino_));
+  keep_stuffed(system_inodes_.inum, 0, bytes_of(be64(next_formal_ino_)));
   keep_stuffed(system_inodes_.statfs, 0,
-               StatfsChange{.total = totals.data, .free = totals.free, .dinodes = totals.dinodes});
+               bytes_of(StatfsChange{.total = totals.data, .free = totals.free, .dinodes = totals.dinodes}));
   // The root directory's block is charged to its owner. Of another than user 0 "corral quota check" counts it.
   std::array<Quota, 2> quotas{};
   quotas[0].value = options_.owner == 0 ? 1 : 0;
   quotas[1].value = options_.group == 0 ? 1 : 0;
-  keep_stuffed(system_inodes_.quota, kFormatQuota, quotas);
-  if (placement_.system.rindex_data_blocks != 0) return;
-  BlockBytes block(geometry().block_size());
-  auto& dinode = view<Dinode>(block);
-  dinode = new_dinode(system_inodes_.rindex, S_IFREG | 0600, kSystemFile);
-  dinode.size = placement_.groups.size() * sizeof(ResourceGroupIndexEntry);
-  dinode.payload_format = kFormatResourceIndex;
-  for (std::size_t group = 0; group < placement_.groups.size(); ++group)
-    view<ResourceGroupIndexEntry>(block, sizeof(Dinode) + group * sizeof(ResourceGroupIndexEntry)) =
-        rindex_entry(group);
-  kept_[placement_.system.rindex] = std::move(block);
+  keep_stuffed(system_inodes_.quota, kFormatQuota, bytes_of(quotas));
+  for (const PlacedGroup& group : placement_.groups)
+    std::ranges::copy(bytes_of(index_entry(group.addr, group.shape)), std::back_inserter(rindex_));
+  if (placement_.system.rindex_data_blocks == 0) keep_stuffed(system_inodes_.rindex, kFormatResourceIndex, rindex_);
 }
 
 std::vector<WrittenRange> VolumeImage::written_ranges() const {
@@ -282,16 +289,6 @@ void VolumeImage::fill_bitmap(const PlacedGroup& group, std::uint64_t first_data
   }
 }
 
-void VolumeImage::fill_tree_dinode(const FileTree& tree, const InodeIdentity& inode, std::uint64_t size,
-                                   std::span<std::byte> block) const {
-  auto& dinode = view<Dinode>(block);
-  dinode = new_dinode(inode, S_IFREG | 0600, kDinodeSystem);
-  dinode.size = size;
-  dinode.blocks = tree.blocks();
-  dinode.height = static_cast<std::uint16_t>(tree.height());
-  tree.fill_dinode_pointers(block);
-}
-
 void VolumeImage::fill_node_block(std::size_t node, BlockNo address, std::span<std::byte> block) const {
   const NodeFiles& files = placement_.nodes[node];
   const bool in_journal = files.journal.contains(address);
@@ -300,7 +297,7 @@ void VolumeImage::fill_node_block(std::size_t node, BlockNo address, std::span<s
   if (address == tree.dinode()) {
     const NodeInodes& inodes = node_inodes_[node];
     return fill_tree_dinode(tree, in_journal ? inodes.journal : inodes.quota_change,
-                            tree.data_blocks() << geometry().block_shift(), block);
+                            tree.data_blocks() << geometry().block_shift(), options_.now, block);
   }
   if (address < tree.first_data()) return tree.fill_indirect(address, block);
   if (!in_journal) return fill_new_quota_change_block(block);
@@ -311,7 +308,7 @@ void VolumeImage::fill_node_block(std::size_t node, BlockNo address, std::span<s
 void VolumeImage::fill_area_block(const FileTree& area, BlockNo address, std::span<std::byte> block) const {
   if (address == area.dinode())
     return fill_tree_dinode(area, system_inodes_.cluster_area, cluster::area_file_bytes(geometry().block_size()),
-                            block);
+                            options_.now, block);
   if (address < area.first_data()) return area.fill_indirect(address, block);
   const std::uint64_t begin = cluster::area_offset_in(geometry().offset_bytes(area.first_data()));
   const std::uint64_t at = geometry().offset_bytes(address);
@@ -320,31 +317,18 @@ void VolumeImage::fill_area_block(const FileTree& area, BlockNo address, std::sp
   std::memcpy(block.data(), area_.data() + (at - begin), block.size());
 }
 
-ResourceGroupIndexEntry VolumeImage::rindex_entry(std::size_t index) const {
-  return index_entry(placement_.groups[index].addr, placement_.groups[index].shape);
-}
-
 void VolumeImage::fill_rindex_block(BlockNo address, std::span<std::byte> block) const {
   const FileTree tree(geometry(), placement_.system.rindex, placement_.system.rindex_data_blocks);
   CHECK_INVARIANT(tree.contains(address));
-  const std::uint64_t size = placement_.groups.size() * sizeof(ResourceGroupIndexEntry);
   if (address == tree.dinode()) {
-    fill_tree_dinode(tree, system_inodes_.rindex, size, block);
+    fill_tree_dinode(tree, system_inodes_.rindex, rindex_.size(), options_.now, block);
     view<Dinode>(block).flags = kSystemFile;
     view<Dinode>(block).payload_format = kFormatResourceIndex;
     return;
   }
   if (address < tree.first_data()) return tree.fill_indirect(address, block);
-  // Entries straddle blocks.
   const std::uint64_t begin = (address - tree.first_data()) * block.size();
-  const std::uint64_t end = std::min(begin + block.size(), size);
-  for (std::uint64_t at = begin; at < end;) {
-    const std::uint64_t within = at % sizeof(ResourceGroupIndexEntry);
-    const std::uint64_t bytes = std::min(sizeof(ResourceGroupIndexEntry) - within, end - at);
-    const ResourceGroupIndexEntry entry = rindex_entry(at / sizeof(ResourceGroupIndexEntry));
-    std::memcpy(block.data() + (at - begin), reinterpret_cast<const std::byte*>(&entry) + within, bytes);
-    at += bytes;
-  }
+  std::memcpy(block.data(), rindex_.data() + begin, std::min(block.size(), rindex_.size() - begin));
 }
 
 }  // namespace corral::mkfs

@@ -23,6 +23,10 @@ struct WrittenRange {
   std::uint64_t blocks;
 };
 
+/// Makes the dinode of a preallocated system file of `size` bytes. `block` is one block of zeros.
+void fill_tree_dinode(const ondisk::FileTree& tree, const ondisk::InodeIdentity& inode, std::uint64_t size,
+                      WallTime now, std::span<std::byte> block);
+
 class VolumeImage {
  public:
   /// Checks the options and lays the volume out. Errors as check_options() and place_volume() give them.
@@ -44,23 +48,19 @@ class VolumeImage {
 
   void name_inodes();
   ondisk::InodeIdentity new_inode(BlockNo address);
-  ondisk::Dinode new_dinode(const ondisk::InodeIdentity& inode, std::uint32_t mode, std::uint32_t flags) const;
   ondisk::Dinode new_directory(const ondisk::InodeIdentity& inode, std::uint32_t mode, std::uint32_t flags,
                                std::uint32_t subdirectories) const;
   void make_directories();
   void make_small_files();
   void keep(std::vector<BlockBytes> directory);
-  template <class Contents>
-  void keep_stuffed(const ondisk::InodeIdentity& inode, std::uint32_t payload_format, const Contents& contents);
+  void keep_stuffed(const ondisk::InodeIdentity& inode, std::uint32_t payload_format,
+                    std::span<const std::byte> contents);
 
   void fill_group_block(const PlacedGroup& group, std::uint64_t index, std::span<std::byte> block) const;
   void fill_bitmap(const PlacedGroup& group, std::uint64_t first_data_block, std::span<std::byte> bytes) const;
   void fill_node_block(std::size_t node, BlockNo address, std::span<std::byte> block) const;
-  void fill_tree_dinode(const ondisk::FileTree& tree, const ondisk::InodeIdentity& inode, std::uint64_t size,
-                        std::span<std::byte> block) const;
   void fill_area_block(const ondisk::FileTree& area, BlockNo address, std::span<std::byte> block) const;
   void fill_rindex_block(BlockNo address, std::span<std::byte> block) const;
-  ondisk::ResourceGroupIndexEntry rindex_entry(std::size_t group) const;
 
   struct NodeInodes {
     ondisk::InodeIdentity journal;
@@ -78,7 +78,8 @@ class VolumeImage {
   std::vector<NodeInodes> node_inodes_;
   SystemInodes system_inodes_{};
   std::map<BlockNo, BlockBytes> kept_;  ///< directories and stuffed files
-  BlockBytes area_;                     ///< contents of the cluster area, if there is one
+  BlockBytes rindex_;
+  BlockBytes area_;  ///< contents of the cluster area, if there is one
 };
 
 }  // namespace corral::mkfs

@@ -107,7 +107,7 @@ TEST_CASE("a volume too small says what would do, and that does") {
         auto accepted = place(options, least);
         if (!accepted) FAIL(accepted.error().message());
         check_groups(*accepted);
-        CHECK(accepted->first_general().free() * block_size >= kMiB);
+        CHECK(accepted->groups[accepted->nodes.size()].free() * block_size >= kMiB);
         check_refused(place(options, least - block_size), ENOSPC, "at least ");
       }
     }

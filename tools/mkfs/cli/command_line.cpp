@@ -53,6 +53,45 @@ Result<> parse_topology(std::string_view text, CommandLine& command) {
   return {};
 }
 
+constexpr std::string_view kExtendedOptionsHelp =
+    "Extended options (-o NAME=VALUE,...):\n"
+    "  sunit=BYTES     stripe unit of a RAID, in place of what the device reports; with swidth\n"
+    "  swidth=BYTES    stripe width of a RAID; with sunit\n"
+    "  align=0|1       align resource groups to stripes (default 1)\n"
+    "  format=NUMBER   format of the volume: 1801 or 1802 (default 1802)\n"
+    "  test_topology=OFFSET:LOGICAL:MINIMUM:OPTIMAL:PHYSICAL\n"
+    "                  figures in bytes in place of what the device reports; for tests\n";
+
+/// The comma-separated list of -o.
+Result<> apply_extended_options(std::string_view list, CommandLine& command) {
+  FormatOptions& format = command.format;
+  std::optional<std::uint64_t> unit;
+  std::optional<std::uint64_t> width;
+  for (std::string_view item : split(list, ',')) {
+    const std::size_t equals = item.find('=');
+    const std::string_view name = item.substr(0, equals);
+    const std::string_view value = equals == item.npos ? std::string_view{} : item.substr(equals + 1);
+    if (name == "test_topology") {
+      TRY_VOID(parse_topology(value, command));
+    } else if (name == "sunit") {
+      TRY(unit, number_for(name, value));
+    } else if (name == "swidth") {
+      TRY(width, number_for(name, value));
+    } else if (name == "align") {
+      if (value != "0" && value != "1") return fail(EINVAL, "align must be 0 or 1, not '{}'", value);
+      format.align = value == "1";
+    } else if (name == "format") {
+      TRY(auto number, number_for(name, value));
+      format.fs_format = static_cast<std::uint32_t>(std::min<std::uint64_t>(number, 0xFFFFFFFF));
+    } else {
+      return fail(EINVAL, "extended option '{}' is not known; -o help lists them", name);
+    }
+  }
+  if (unit.has_value() != width.has_value()) return fail(EINVAL, "sunit and swidth must be given together");
+  if (unit) format.stripe = Stripe{.unit_bytes = *unit, .width_bytes = *width};
+  return {};
+}
+
 Result<> check_uuid(const std::string& text, CommandLine& command) {
   if (text.empty()) {
     uuid_generate(command.format.uuid.data());
@@ -126,51 +165,7 @@ Result<> complete(RawOptions& raw, WallTime now) {
   return check_options(raw.command.format);
 }
 
-bool asks_for_extended_help(const std::string& list) {
-  const auto parts = split(list, ',');
-  return std::find(parts.begin(), parts.end(), "help") != parts.end();
-}
-
 }  // namespace
-
-std::string_view extended_options_help() {
-  return "Extended options (-o NAME=VALUE,...):\n"
-         "  sunit=BYTES     stripe unit of a RAID, in place of what the device reports; with swidth\n"
-         "  swidth=BYTES    stripe width of a RAID; with sunit\n"
-         "  align=0|1       align resource groups to stripes (default 1)\n"
-         "  format=NUMBER   format of the volume: 1801 or 1802 (default 1802)\n"
-         "  test_topology=OFFSET:LOGICAL:MINIMUM:OPTIMAL:PHYSICAL\n"
-         "                  figures in bytes in place of what the device reports; for tests\n";
-}
-
-Result<> apply_extended_options(std::string_view list, CommandLine& command) {
-  FormatOptions& format = command.format;
-  std::optional<std::uint64_t> unit;
-  std::optional<std::uint64_t> width;
-  for (std::string_view item : split(list, ',')) {
-    const std::size_t equals = item.find('=');
-    const std::string_view name = item.substr(0, equals);
-    const std::string_view value = equals == item.npos ? std::string_view{} : item.substr(equals + 1);
-    if (name == "test_topology") {
-      TRY_VOID(parse_topology(value, command));
-    } else if (name == "sunit") {
-      TRY(unit, number_for(name, value));
-    } else if (name == "swidth") {
-      TRY(width, number_for(name, value));
-    } else if (name == "align") {
-      if (value != "0" && value != "1") return fail(EINVAL, "align must be 0 or 1, not '{}'", value);
-      format.align = value == "1";
-    } else if (name == "format") {
-      TRY(auto number, number_for(name, value));
-      format.fs_format = static_cast<std::uint32_t>(std::min<std::uint64_t>(number, 0xFFFFFFFF));
-    } else {
-      return fail(EINVAL, "extended option '{}' is not known; -o help lists them", name);
-    }
-  }
-  if (unit.has_value() != width.has_value()) return fail(EINVAL, "sunit and swidth must be given together");
-  if (unit) format.stripe = Stripe{.unit_bytes = *unit, .width_bytes = *width};
-  return {};
-}
 
 std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* const* argv, WallTime now) {
   RawOptions raw;
@@ -182,8 +177,8 @@ std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* con
   } catch (const CLI::ParseError& error) {
     return app.exit(error) == 0 ? 0 : kUsageError;
   }
-  if (asks_for_extended_help(raw.extended)) {
-    fmt::print("{}", extended_options_help());
+  if (std::ranges::count(split(raw.extended, ','), "help") != 0) {
+    fmt::print("{}", kExtendedOptionsHelp);
     return 0;
   }
   if (auto complete_or_not = complete(raw, now); !complete_or_not) {

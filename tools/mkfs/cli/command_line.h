@@ -29,10 +29,4 @@ using ExitCode = int;
 /// `now` and a fresh UUID become part of the options.
 std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* const* argv, WallTime now);
 
-/// The comma-separated list of -o. EINVAL with a message for what is not known or has a bad value.
-Result<> apply_extended_options(std::string_view list, CommandLine& command);
-
-/// Help for -o.
-std::string_view extended_options_help();
-
 }  // namespace corral::mkfs
