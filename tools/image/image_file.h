@@ -20,12 +20,11 @@ class ImageWriter {
 
   /// The header; before anything else.
   Result<> begin();
-  /// `contents` of header().block_size bytes. No block is given twice.
+  /// `contents` of the header's block size. No block is given twice.
   Result<> add(BlockNo block, std::span<const std::byte> contents);
   /// Writes what is left, and the last frame.
   Result<> end(std::uint64_t unreadable);
 
-  const Header& header() const { return header_; }
   std::uint64_t blocks() const { return blocks_; }
   std::uint64_t bytes_written() const { return bytes_written_; }
 
@@ -54,7 +53,6 @@ class ImageReader {
   /// where it is damaged or ends early.
   Result<std::optional<Frame>> next();
   const Totals& totals() const { return totals_; }
-  std::uint64_t blocks() const { return blocks_; }
 
  private:
   Result<std::vector<std::byte>> take(std::size_t bytes);

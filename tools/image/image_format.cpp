@@ -171,7 +171,7 @@ Result<FrameHeader> decode_frame_header(std::span<const std::byte> bytes, std::u
       in.payload_bytes > ZSTD_compressBound(uncompressed_bytes(in.blocks, block_size)))
     return fail_corrupt("frame {}: {} blocks in {} bytes are too many", expected_sequence, in.blocks.value(),
                         in.payload_bytes.value());
-  return FrameHeader{.sequence = in.sequence, .blocks = in.blocks, .payload_bytes = in.payload_bytes};
+  return FrameHeader{.blocks = in.blocks, .payload_bytes = in.payload_bytes};
 }
 
 Result<Frame> decode_frame(std::span<const std::byte> header_bytes, std::span<const std::byte> payload,

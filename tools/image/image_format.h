@@ -30,7 +30,6 @@ struct Header {
 };
 
 struct FrameHeader {
-  std::uint32_t sequence = 0;
   std::uint32_t blocks = 0;  ///< 0: the last frame
   std::uint32_t payload_bytes = 0;
 };

@@ -184,39 +184,27 @@ Task<Result<bool>> Look::run(bool replay) {
   co_return dirty;
 }
 
-/// Notes the log blocks that hold states of blocks to be saved: what the others hold is data of users' files.
-class LogBlocks {
- public:
-  LogBlocks(fsck::WorkingCopy& disk, const VolumeReader& reader, Selection& selection)
-      : disk_(disk), reader_(reader), selection_(selection) {}
-  Task<Result<>> note(BlockNo inode);
-
- private:
-  void note_descriptor(std::span<const std::byte> block, const JournalMap& map, std::uint32_t place);
-
-  fsck::WorkingCopy& disk_;
-  const VolumeReader& reader_;
-  Selection& selection_;
-};
-
-void LogBlocks::note_descriptor(std::span<const std::byte> block, const JournalMap& map, std::uint32_t place) {
+void note_descriptor(Selection& selection, std::span<const std::byte> block, const JournalMap& map,
+                     std::uint32_t place) {
   const auto& descriptor = view<LogDescriptor>(block);
   if (descriptor.type != static_cast<std::uint32_t>(LogDescriptorType::journaled_data)) return;
   const auto entries = pointers(block, sizeof(LogDescriptor));
   for (std::uint32_t i = 0; i < descriptor.data1 && 2 * std::size_t{i} < entries.size(); ++i)
-    if (selection_.blocks.contains(BlockNo(entries[2 * std::size_t{i}])))
-      selection_.log_of_metadata.insert(map.block_at((place + 1 + i) % map.size_blocks()));
+    if (selection.blocks.contains(BlockNo(entries[2 * std::size_t{i}])))
+      selection.log_of_metadata.insert(map.block_at((place + 1 + i) % map.size_blocks()));
 }
 
-Task<Result<>> LogBlocks::note(BlockNo inode) {
-  auto journal = co_await reader_.read_inode(inode);
+/// Notes the log blocks that hold states of blocks to be saved: what the others hold is data of users' files.
+Task<Result<>> note_log_blocks(fsck::WorkingCopy& disk, const VolumeReader& reader, Selection& selection,
+                               BlockNo inode) {
+  auto journal = co_await reader.read_inode(inode);
   Result<JournalMap> map = fail(ENOENT);
-  if (journal) map = co_await map_journal(reader_, *journal);
+  if (journal) map = co_await map_journal(reader, *journal);
   if (!map) co_return Result<>{};
-  BlockBytes block(reader_.geometry().block_size());
+  BlockBytes block(reader.geometry().block_size());
   for (std::uint32_t place = 0; place < map->size_blocks(); ++place) {
-    CO_TRY_VOID(co_await disk_.fetch(reader_.geometry().offset_bytes(map->block_at(place)), block));
-    if (has_meta_type(block, MetaType::log_descriptor)) note_descriptor(block, *map, place);
+    CO_TRY_VOID(co_await disk.fetch(reader.geometry().offset_bytes(map->block_at(place)), block));
+    if (has_meta_type(block, MetaType::log_descriptor)) note_descriptor(selection, block, *map, place);
   }
   co_return Result<>{};
 }
@@ -247,7 +235,7 @@ Task<Result<Selection>> select_metadata(Executor& executor, Device& device, Sele
   auto reader = co_await VolumeReader::open(disk);
   Result<> noted;
   for (const BlockNo inode : selection.system)
-    if (looked && reader && noted) noted = co_await LogBlocks(disk, *reader, selection).note(inode);
+    if (looked && reader && noted) noted = co_await note_log_blocks(disk, *reader, selection, inode);
   co_await disk.close();
   if (!looked) co_return std::unexpected(looked.error());
   CO_TRY_VOID(std::move(noted));

@@ -22,13 +22,11 @@ class ReadableDevice final : public ForwardingDevice {
   Task<Result<>> discard(std::uint64_t, std::uint64_t) override { co_return fail(EROFS); }
   Task<Result<>> write_zeros(std::uint64_t, std::uint64_t) override { co_return fail(EROFS); }
 
-  /// Numbers of the device's sectors that could not be read.
-  const std::set<std::uint64_t>& unreadable() const { return unreadable_; }
   /// Whether any of these bytes could not be read.
   bool lacks(std::uint64_t offset_bytes, std::uint64_t length_bytes) const;
 
  private:
-  std::set<std::uint64_t> unreadable_;
+  std::set<std::uint64_t> unreadable_;  ///< sector numbers
 };
 
 }  // namespace corral::image
