@@ -4,6 +4,7 @@
 #include <cstring>
 
 #include "base/ondisk/checksum.h"
+#include "base/ondisk/group_shape.h"
 #include "base/ondisk/new_journal.h"
 #include "base/ondisk/statfs_file.h"
 #include "base/ondisk/validate.h"
@@ -52,7 +53,7 @@ class GroupFinder {
   Task<Result<bool>> is_stale(Group group);
   Task<Result<bool>> may_lack_groups();
   Task<Result<>> add_referenced_groups();
-  Task<Result<>> fill_gaps();
+  std::vector<GroupGap> gaps() const;
   Task<Result<>> fill_gap(BlockNo begin, BlockNo end);
   Task<Result<bool>> worth_searching(BlockNo begin, BlockNo end);
   Task<Result<>> collect_references();
@@ -288,14 +289,15 @@ Task<Result<>> GroupFinder::fill_gap(BlockNo begin, BlockNo end) {
   co_return Result<>{};
 }
 
-Task<Result<>> GroupFinder::fill_gaps() {
-  const std::vector<Group> known = groups_;
+/// The space before each known group and after the last, even if it is empty.
+std::vector<GroupGap> GroupFinder::gaps() const {
+  std::vector<GroupGap> found;
+  found.reserve(groups_.size() + 1);
   BlockNo begin = first_;
-  for (const Group& group : known) {
-    CO_TRY_VOID(co_await fill_gap(begin, group.addr));
-    begin = group.end();
-  }
-  co_return co_await fill_gap(begin, BlockNo(volume_.blocks));
+  for (const Group& group : groups_)
+    found.push_back({.begin = std::exchange(begin, group.end()), .end = group.addr});
+  found.push_back({.begin = begin, .end = BlockNo(volume_.blocks)});
+  return found;
 }
 
 /// Without a rindex, a group whose header is lost shows only as a gap to which the previous header points (rg_skip).
@@ -322,13 +324,8 @@ Task<Result<>> GroupFinder::add_headerless_groups() {
 /// Files in a gap prove a group there, whatever the rindex and the headers say.
 Task<Result<>> GroupFinder::add_referenced_groups() {
   CO_TRY_VOID(co_await collect_references());
-  const std::vector<Group> known = groups_;
-  BlockNo begin = first_;
-  for (std::size_t i = 0; i <= known.size(); ++i) {
-    const BlockNo end = i < known.size() ? known[i].addr : BlockNo(volume_.blocks);
-    if (references_->any(begin, end)) CO_TRY_VOID(co_await infer_groups(begin, end));
-    if (i < known.size()) begin = known[i].end();
-  }
+  for (const GroupGap& gap : gaps())
+    if (references_->any(gap.begin, gap.end)) CO_TRY_VOID(co_await infer_groups(gap.begin, gap.end));
   co_return Result<>{};
 }
 
@@ -362,7 +359,8 @@ Task<Result<>> GroupFinder::run() {
   // A consistent rindex is right about a group whose header is lost. Any header inside it is an earlier volume's.
   if (problem_.empty())
     std::erase_if(doubtful_, [this](const Group& group) { return is_in_place(group) && add(group); });
-  CO_TRY_VOID(co_await fill_gaps());
+  for (const GroupGap& gap : gaps())
+    CO_TRY_VOID(co_await fill_gap(gap.begin, gap.end));
   // A rindex that has only lost its name is no reason to search the gaps, which may hold an earlier volume's groups.
   note(lookup_problem_);
   if (expected_ == 0) CO_TRY_VOID(co_await add_headerless_groups());
@@ -371,18 +369,13 @@ Task<Result<>> GroupFinder::run() {
     if (!add(group)) note(fmt::format("rindex: resource group {} overlaps with another", group.addr.value));
   }
   // What is left of the index is too little, and so are the headers.
-  BlockNo begin = first_;
-  const std::vector<Group> known = groups_;
   // A guess may split a group, so each gap counts as one.
-  std::uint64_t counted = known.size();
-  for (const Group& group : known) {
-    if (counted < expected_ && begin + kLeastGroupBlocks <= group.addr) {
-      CO_TRY_VOID(co_await infer_groups(begin, group.addr));
-      ++counted;
-    }
-    begin = group.end();
+  std::uint64_t counted = groups_.size();
+  for (const GroupGap& gap : gaps()) {
+    if (counted >= expected_ || gap.begin + kLeastGroupBlocks > gap.end) continue;
+    CO_TRY_VOID(co_await infer_groups(gap.begin, gap.end));
+    ++counted;
   }
-  if (counted < expected_) CO_TRY_VOID(co_await infer_groups(begin, BlockNo(volume_.blocks)));
   if (groups_.empty()) co_return fail_corrupt("{}: no resource group can be found", volume_.disk.name());
   if (!problem_.empty()) CO_TRY_VOID(co_await add_referenced_groups());
   co_return Result<>{};
@@ -391,12 +384,8 @@ Task<Result<>> GroupFinder::run() {
 }  // namespace
 
 ResourceGroupIndexEntry index_entry(const Group& group) {
-  ResourceGroupIndexEntry entry{};
-  entry.addr = group.addr.value;
-  entry.length = group.length;
+  ResourceGroupIndexEntry entry = ondisk::index_entry(group.addr, {.length = group.length, .data = group.data});
   entry.data0 = group.data0.value;
-  entry.data = group.data;
-  entry.bitmap_bytes = group.data / kBlocksPerBitmapByte;
   return entry;
 }
 

@@ -84,38 +84,73 @@ InodeRecord record_of(BlockNo inode, const Dinode& dinode, bool unlinked) {
   return record;
 }
 
-class InodePass {
- public:
-  explicit InodePass(Volume& volume) : volume_(volume) {}
+/// Of most inodes nothing is kept but their part in the balance: list_all_inodes() reads them again where it is uneven.
+void record_inode(Volume& volume, BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk,
+                  ClaimBlocks& claims) {
+  volume.name_balance.add_inode(inode, dinode);
+  // It may have a name or not; the balance knows of neither.
+  if (unlinked) volume.name_balance.upset();
+  if (dinode.num.formal_ino < kFormalInoLimit)
+    volume.next_formal_ino = std::max(volume.next_formal_ino, dinode.num.formal_ino + 1);
+  if (S_ISDIR(dinode.mode)) {
+    claims.names().compare_count(dinode.entries);
+    // The top ones have no name.
+    const bool top = inode == volume.root() || inode == volume.master();
+    if (!top) volume.name_balance.add_directory(inode, BlockNo(claims.dot_dot()));
+    if (top && claims.dot_dot() != inode.value) volume.name_balance.upset();
+    std::optional<std::string> fault = walk.directory_fault();
+    if (!fault && !claims.has_dot()) fault = "it has no entry \".\"";
+    if (!fault && claims.dot_dot() == 0) fault = "it has no entry \"..\"";
+    // What was deleted is on its way to be freed.
+    if (fault && !unlinked) {
+      volume.damaged_directories[inode] = {*fault, walk.directory_blocks()};
+    }
+    volume.inodes.add(DirectoryRecord{.address = inode.value, .parent = 0, .dot_dot = claims.dot_dot()});
+  }
+  if (S_ISDIR(dinode.mode) || (dinode.flags & kDinodeSystem) != 0)
+    volume.inodes.add(record_of(inode, dinode, unlinked));
+}
 
-  Task<Result<>> run();
-  Task<Result<>> take(BlockNo inode, BlockBytes block, bool unlinked);
+Task<Result<>> claim_inode(Volume& volume, BlockNo inode, BlockBytes block, bool unlinked) {
+  if (volume.map.use(inode) != Use::none) volume.duplicates.insert(inode);
+  volume.map.set_use(inode, Use::dinode);
+  check_file_type(volume, inode, block);
+  CO_TRY_VOID(co_await check_height(volume, inode, block));
+  ClaimBlocks claims(volume, inode, view<Dinode>(block));
+  InodeWalk walk(volume, inode, block, claims);
+  CO_TRY_VOID(co_await walk.run());
+  narrow_mode_after_loss(volume, inode, block, walk);
+  auto& dinode = view<Dinode>(block);
+  CO_TRY(const OtherHeight greater, co_await find_greater_height(volume, inode, block, walk));
+  if (greater.height) {
+    ReleaseBlocks release(volume);
+    InodeWalk back(volume, inode, block, release);
+    CO_TRY_VOID(co_await back.run());
+    dinode.height = *greater.height;
+    volume.write(inode, block);
+    volume.map.set_use(inode, Use::none);
+    co_return co_await claim_inode(volume, inode, std::move(block), unlinked);
+  }
+  check_block_count(volume, inode, block, walk);
+  record_inode(volume, inode, dinode, unlinked, walk, claims);
+  co_return Result<>{};
+}
 
- private:
-  Task<Result<>> scan_group(const Group& group);
-  Task<Result<>> look_at_state(BlockNo inode, BlockState state);
-  Task<Result<>> look_for_lost(BlockNo inode);
-  Task<Result<>> look_for_unmarked();
-  void record(BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk, ClaimBlocks& claims);
-
-  Volume& volume_;
-};
-
-Task<Result<>> InodePass::look_at_state(BlockNo inode, BlockState state) {
-  CO_TRY(BlockBytes block, co_await volume_.read(inode));
-  if (!check_dinode(block, inode, volume_.geometry)) {
-    CO_TRY(const bool mended, co_await mend_dinode(volume_, inode, block));
+Task<Result<>> look_at_state(Volume& volume, BlockNo inode, BlockState state) {
+  CO_TRY(BlockBytes block, co_await volume.read(inode));
+  if (!check_dinode(block, inode, volume.geometry)) {
+    CO_TRY(const bool mended, co_await mend_dinode(volume, inode, block));
     if (!mended) co_return Result<>{};
   }
-  co_return co_await take(inode, std::move(block), state == BlockState::unlinked);
+  co_return co_await claim_inode(volume, inode, std::move(block), state == BlockState::unlinked);
 }
 
 /// Without a bitmap every block may be an inode; those that were deleted have no links any more.
-Task<Result<>> InodePass::look_for_lost(BlockNo inode) {
-  if (volume_.map.use(inode) != Use::none) co_return Result<>{};
-  CO_TRY(BlockBytes block, co_await volume_.read(inode));
-  if (!check_dinode(block, inode, volume_.geometry) || view<Dinode>(block).nlink == 0) co_return Result<>{};
-  co_return co_await take(inode, std::move(block), false);
+Task<Result<>> look_for_lost(Volume& volume, BlockNo inode) {
+  if (volume.map.use(inode) != Use::none) co_return Result<>{};
+  CO_TRY(BlockBytes block, co_await volume.read(inode));
+  if (!check_dinode(block, inode, volume.geometry) || view<Dinode>(block).nlink == 0) co_return Result<>{};
+  co_return co_await claim_inode(volume, inode, std::move(block), false);
 }
 
 bool is_dinode_state(BlockState state) {
@@ -133,40 +168,40 @@ std::vector<std::uint32_t> possible_dinodes(const Group& group, const GroupState
   return found;
 }
 
-Task<Result<>> InodePass::scan_group(const Group& group) {
-  CO_TRY(const GroupStates states, co_await read_states(volume_, group));
+Task<Result<>> scan_group(Volume& volume, const Group& group) {
+  CO_TRY(const GroupStates states, co_await read_states(volume, group));
   const std::vector<std::uint32_t> indexes = possible_dinodes(group, states);
   // Dinodes that lie closer together come with the sequential readahead.
-  const std::uint64_t far = volume_.geometry.blocks_for(std::uint64_t{64} << 10);
+  const std::uint64_t far = volume.geometry.blocks_for(std::uint64_t{64} << 10);
   const auto expect = [&](std::size_t next) {
     if (next + 1 == indexes.size() || indexes[next + 1] - indexes[next] > far)
-      volume_.expect(group.data0 + indexes[next]);
+      volume.expect(group.data0 + indexes[next]);
   };
   for (std::size_t i = 0; i < indexes.size(); ++i) {
     slide_window(i, indexes.size(), expect);
     const BlockState state = states.at(indexes[i]);
     const BlockNo block = group.data0 + indexes[i];
-    Task<Result<>> look = is_dinode_state(state) ? look_at_state(block, state) : look_for_lost(block);
+    Task<Result<>> look = is_dinode_state(state) ? look_at_state(volume, block, state) : look_for_lost(volume, block);
     CO_TRY_VOID(co_await look);
   }
   co_return Result<>{};
 }
 
 /// Inodes that names lead to and the bitmaps do not know. Where there are any, the balance is uneven.
-Task<Result<>> InodePass::look_for_unmarked() {
-  if (volume_.name_balance.even()) co_return Result<>{};
-  const auto is_open = [this](BlockNo block) {
-    if (!volume_.map.contains(block)) return false;
-    const Use use = volume_.map.use(block);
+Task<Result<>> look_for_unmarked(Volume& volume) {
+  if (volume.name_balance.even()) co_return Result<>{};
+  const auto is_open = [&volume](BlockNo block) {
+    if (!volume.map.contains(block)) return false;
+    const Use use = volume.map.use(block);
     return use == Use::none || use == Use::data;
   };
   std::vector<BlockNo> directories;
-  for (const DirectoryRecord& directory : volume_.inodes.directories())
+  for (const DirectoryRecord& directory : volume.inodes.directories())
     directories.emplace_back(directory.address);
   while (!directories.empty()) {
     std::map<BlockNo, std::uint64_t> suspects;  ///< with the formal number that the name gives
     for (const BlockNo directory : directories) {
-      CO_TRY(const DirectoryContents contents, co_await read_directory(volume_, directory));
+      CO_TRY(const DirectoryContents contents, co_await read_directory(volume, directory));
       for (const NameEntry& entry : contents.entries) {
         if (is_open(BlockNo(entry.inode.addr))) suspects.emplace(entry.inode.addr, entry.inode.formal_ino);
       }
@@ -174,83 +209,27 @@ Task<Result<>> InodePass::look_for_unmarked() {
     directories.clear();
     for (const auto& [inode, formal_ino] : suspects) {
       if (!is_open(inode)) continue;
-      CO_TRY(BlockBytes block, co_await volume_.read(inode));
-      if (!check_dinode(block, inode, volume_.geometry) || view<Dinode>(block).num.formal_ino != formal_ino) continue;
+      CO_TRY(BlockBytes block, co_await volume.read(inode));
+      if (!check_dinode(block, inode, volume.geometry) || view<Dinode>(block).num.formal_ino != formal_ino) continue;
       if (S_ISDIR(view<Dinode>(block).mode)) directories.push_back(inode);
-      CO_TRY_VOID(co_await take(inode, std::move(block), false));
+      CO_TRY_VOID(co_await claim_inode(volume, inode, std::move(block), false));
     }
   }
-  co_return Result<>{};
-}
-
-/// Of most inodes nothing is kept but their part in the balance: list_all_inodes() reads them again where it is uneven.
-void InodePass::record(BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk, ClaimBlocks& claims) {
-  volume_.name_balance.add_inode(inode, dinode);
-  // It may have a name or not; the balance knows of neither.
-  if (unlinked) volume_.name_balance.upset();
-  if (dinode.num.formal_ino < kFormalInoLimit)
-    volume_.next_formal_ino = std::max(volume_.next_formal_ino, dinode.num.formal_ino + 1);
-  if (S_ISDIR(dinode.mode)) {
-    claims.names().compare_count(dinode.entries);
-    // The top ones have no name.
-    const bool top = inode == volume_.root() || inode == volume_.master();
-    if (!top) volume_.name_balance.add_directory(inode, BlockNo(claims.dot_dot()));
-    if (top && claims.dot_dot() != inode.value) volume_.name_balance.upset();
-    std::optional<std::string> fault = walk.directory_fault();
-    if (!fault && !claims.has_dot()) fault = "it has no entry \".\"";
-    if (!fault && claims.dot_dot() == 0) fault = "it has no entry \"..\"";
-    // What was deleted is on its way to be freed.
-    if (fault && !unlinked) {
-      volume_.damaged_directories[inode] = {*fault, walk.directory_blocks()};
-    }
-    volume_.inodes.add(DirectoryRecord{.address = inode.value, .parent = 0, .dot_dot = claims.dot_dot()});
-  }
-  if (S_ISDIR(dinode.mode) || (dinode.flags & kDinodeSystem) != 0)
-    volume_.inodes.add(record_of(inode, dinode, unlinked));
-}
-
-Task<Result<>> InodePass::take(BlockNo inode, BlockBytes block, bool unlinked) {
-  if (volume_.map.use(inode) != Use::none) volume_.duplicates.insert(inode);
-  volume_.map.set_use(inode, Use::dinode);
-  check_file_type(volume_, inode, block);
-  CO_TRY_VOID(co_await check_height(volume_, inode, block));
-  ClaimBlocks claims(volume_, inode, view<Dinode>(block));
-  InodeWalk walk(volume_, inode, block, claims);
-  CO_TRY_VOID(co_await walk.run());
-  narrow_mode_after_loss(volume_, inode, block, walk);
-  auto& dinode = view<Dinode>(block);
-  CO_TRY(const OtherHeight greater, co_await find_greater_height(volume_, inode, block, walk));
-  if (greater.height) {
-    ReleaseBlocks release(volume_);
-    InodeWalk back(volume_, inode, block, release);
-    CO_TRY_VOID(co_await back.run());
-    dinode.height = *greater.height;
-    volume_.write(inode, block);
-    volume_.map.set_use(inode, Use::none);
-    co_return co_await take(inode, std::move(block), unlinked);
-  }
-  check_block_count(volume_, inode, block, walk);
-  record(inode, dinode, unlinked, walk, claims);
-  co_return Result<>{};
-}
-
-Task<Result<>> InodePass::run() {
-  const std::size_t count = volume_.map.groups().size();
-  for (std::size_t i = 0; i < count; ++i) {
-    volume_.progress("inodes", i, count);
-    expect_bitmaps(volume_, i);
-    CO_TRY_VOID(co_await scan_group(volume_.map.groups()[i]));
-  }
-  CO_TRY_VOID(co_await look_for_unmarked());
-  volume_.inodes.sort();
   co_return Result<>{};
 }
 
 }  // namespace
 
 Task<Result<>> check_inodes(Volume& volume) {
-  InodePass pass(volume);
-  co_return co_await pass.run();
+  const std::size_t count = volume.map.groups().size();
+  for (std::size_t i = 0; i < count; ++i) {
+    volume.progress("inodes", i, count);
+    expect_bitmaps(volume, i);
+    CO_TRY_VOID(co_await scan_group(volume, volume.map.groups()[i]));
+  }
+  CO_TRY_VOID(co_await look_for_unmarked(volume));
+  volume.inodes.sort();
+  co_return Result<>{};
 }
 
 Task<Result<>> list_all_inodes(Volume& volume) {
@@ -275,8 +254,7 @@ Task<Result<>> take_inode(Volume& volume, BlockNo inode) {
   CO_TRY(BlockBytes block, co_await volume.read(inode));
   volume.map.set_use(inode, Use::none);
   volume.inodes.forget(inode);
-  InodePass pass(volume);
-  CO_TRY_VOID(co_await pass.take(inode, std::move(block), false));
+  CO_TRY_VOID(co_await claim_inode(volume, inode, std::move(block), false));
   volume.inodes.sort();
   co_return Result<>{};
 }

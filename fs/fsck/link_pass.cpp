@@ -54,37 +54,19 @@ class SetDotDot final : public FollowBlocks {
   InodeIdentity parent_;
 };
 
-class OrphanPass {
- public:
-  explicit OrphanPass(Volume& volume) : volume_(volume) {}
-  Task<Result<>> run();
-
- private:
-  Task<Result<>> break_cycles();
-  Task<Result<>> cut_off(DirectoryRecord& directory);
-  Task<Result<bool>> free_if_deleted(InodeRecord& inode);
-  Task<Result<>> forget_names(BlockNo directory);
-  /// Gives orphans their names back that are still there, covered by other entries, and takes them off the list.
-  Task<Result<>> uncover_names(std::vector<BlockNo>& orphans);
-  Task<Result<>> reconnect(std::vector<BlockNo> orphans);
-  Task<Result<BlockNo>> lost_and_found();
-
-  Volume& volume_;
-};
-
-Task<Result<>> OrphanPass::cut_off(DirectoryRecord& directory) {
+Task<Result<>> cut_off(Volume& volume, DirectoryRecord& directory) {
   const BlockNo parent(directory.parent);
-  if (!volume_.found(Kind::directory, BlockNo(directory.address),
-                     fmt::format("directory {} is its own ancestor", directory.address),
-                     fmt::format("remove its name from directory {}", parent.value)))
+  if (!volume.found(Kind::directory, BlockNo(directory.address),
+                    fmt::format("directory {} is its own ancestor", directory.address),
+                    fmt::format("remove its name from directory {}", parent.value)))
     co_return Result<>{};
-  co_return co_await remove_name(volume_, parent, BlockNo(directory.address));
+  co_return co_await remove_name(volume, parent, BlockNo(directory.address));
 }
 
 /// Directories that hold each other and hang nowhere.
-Task<Result<>> OrphanPass::break_cycles() {
+Task<Result<>> break_cycles(Volume& volume) {
   enum class Seen : std::uint8_t { no, now, done };
-  auto& directories = volume_.inodes.directories();
+  auto& directories = volume.inodes.directories();
   std::vector<Seen> seen(directories.size(), Seen::no);
   std::vector<std::size_t> way;
   for (std::size_t start = 0; start < directories.size(); ++start) {
@@ -95,13 +77,13 @@ Task<Result<>> OrphanPass::break_cycles() {
       way.push_back(at);
       const DirectoryRecord& here = directories[at];
       if (here.parent == 0 || here.parent == here.address) break;
-      const DirectoryRecord* parent = volume_.inodes.find_directory(BlockNo(here.parent));
+      const DirectoryRecord* parent = volume.inodes.find_directory(BlockNo(here.parent));
       if (parent == nullptr) break;
       at = static_cast<std::size_t>(parent - directories.data());
     }
     // Back at a directory of this way that is not its end: the way goes round.
     const bool round = seen[at] == Seen::now && way.back() != at;
-    if (round) CO_TRY_VOID(co_await cut_off(directories[at]));
+    if (round) CO_TRY_VOID(co_await cut_off(volume, directories[at]));
     for (std::size_t one : way)
       seen[one] = Seen::done;
   }
@@ -110,16 +92,16 @@ Task<Result<>> OrphanPass::break_cycles() {
 
 /// What stands in a directory that is to be freed names nothing any more. Entries that were wrong, and stayed because
 /// their removal was declined, were never counted.
-Task<Result<>> OrphanPass::forget_names(BlockNo directory) {
-  CO_TRY(const DirectoryContents contents, co_await read_directory(volume_, directory));
-  const bool system = volume_.inodes.find(directory)->is(InodeRecord::kSystem);
+Task<Result<>> forget_names(Volume& volume, BlockNo directory) {
+  CO_TRY(const DirectoryContents contents, co_await read_directory(volume, directory));
+  const bool system = volume.inodes.find(directory)->is(InodeRecord::kSystem);
   std::unordered_set<std::string> seen;
   for (const NameEntry& entry : contents.entries) {
-    InodeRecord* inode = volume_.inodes.find(BlockNo(entry.inode.addr));
+    InodeRecord* inode = volume.inodes.find(BlockNo(entry.inode.addr));
     if (inode == nullptr || entry.name == "." || entry.name == "..") continue;
     if (!seen.insert(entry.name).second || inode->is(InodeRecord::kSystem) != system) continue;
     if (inode->type == DT_DIR) {
-      DirectoryRecord* below = volume_.inodes.find_directory(inode->number());
+      DirectoryRecord* below = volume.inodes.find_directory(inode->number());
       if (below->parent != directory.value) continue;
       below->parent = 0;
     }
@@ -129,92 +111,76 @@ Task<Result<>> OrphanPass::forget_names(BlockNo directory) {
 }
 
 /// Deleted while it was open: no name, and the bitmap says so.
-Task<Result<bool>> OrphanPass::free_if_deleted(InodeRecord& inode) {
+Task<Result<bool>> free_if_deleted(Volume& volume, InodeRecord& inode) {
   const bool deleted = inode.is(InodeRecord::kUnlinked) && !(inode.type == DT_DIR && inode.names > 1);
   const bool leftover = inode.is(InodeRecord::kSystem);
   if (!deleted && !leftover) co_return false;
-  if (is_left_to_mount(volume_, inode.number())) co_return true;
+  if (is_left_to_mount(volume, inode.number())) co_return true;
   const bool accepted =
-      deleted ? volume_.found(Kind::unlinked_inode, inode.number(),
-                              fmt::format("inode {} was unlinked but not freed", inode.address), "free it")
-              : volume_.found(Kind::orphan, inode.number(),
-                              fmt::format("inode {} is a system file without a name", inode.address), "free it");
+      deleted ? volume.found(Kind::unlinked_inode, inode.number(),
+                             fmt::format("inode {} was unlinked but not freed", inode.address), "free it")
+              : volume.found(Kind::orphan, inode.number(),
+                             fmt::format("inode {} is a system file without a name", inode.address), "free it");
   // Those in deleted directories were never counted.
   const bool gave_names = inode.type == DT_DIR && !inode.is(InodeRecord::kUnlinked);
-  if (accepted && gave_names) CO_TRY_VOID(co_await forget_names(inode.number()));
-  if (accepted) CO_TRY_VOID(co_await free_inode(volume_, inode.number()));
+  if (accepted && gave_names) CO_TRY_VOID(co_await forget_names(volume, inode.number()));
+  if (accepted) CO_TRY_VOID(co_await free_inode(volume, inode.number()));
   co_return true;
 }
 
 /// The directory, which is made if it is not there.
-Task<Result<BlockNo>> OrphanPass::lost_and_found() {
-  CO_TRY(DirectoryContents root, co_await read_directory(volume_, volume_.root()));
+Task<Result<BlockNo>> lost_and_found(Volume& volume) {
+  CO_TRY(DirectoryContents root, co_await read_directory(volume, volume.root()));
   auto entry = std::ranges::find(root.entries, kLostAndFound, &NameEntry::name);
   if (entry != root.entries.end()) {
-    const InodeRecord* inode = volume_.inodes.find(BlockNo(entry->inode.addr));
+    const InodeRecord* inode = volume.inodes.find(BlockNo(entry->inode.addr));
     if (inode != nullptr && inode->type == DT_DIR) co_return inode->number();
     co_return fail(EEXIST, "/lost+found is not a directory");
   }
-  co_return co_await make_inode(volume_, volume_.root(), std::string(kLostAndFound), S_IFDIR | 0700,
+  co_return co_await make_inode(volume, volume.root(), std::string(kLostAndFound), S_IFDIR | 0700,
                                 kDinodeJournaledData);
 }
 
-Task<Result<>> OrphanPass::uncover_names(std::vector<BlockNo>& orphans) {
-  CO_TRY(const auto covered, co_await find_covered_names(volume_, orphans));
+/// Gives orphans their names back that are still there, covered by other entries, and takes them off the list.
+Task<Result<>> uncover_names(Volume& volume, std::vector<BlockNo>& orphans) {
+  CO_TRY(const auto covered, co_await find_covered_names(volume, orphans));
   for (const auto& [orphan, name] : covered) {
-    if (volume_.damaged_directories.contains(name.directory)) continue;
-    CO_TRY(const DirectoryContents contents, co_await read_directory(volume_, name.directory));
+    if (volume.damaged_directories.contains(name.directory)) continue;
+    CO_TRY(const DirectoryContents contents, co_await read_directory(volume, name.directory));
     if (std::ranges::count(contents.entries, name.entry.name, &NameEntry::name) > 0) continue;
     std::erase(orphans, orphan);
-    if (!volume_.found(Kind::orphan, orphan,
-                       fmt::format("inode {} has no name but {} in directory {}, which another entry covers",
-                                   orphan.value, corral::quoted(name.entry.name), name.directory.value),
-                       "uncover it"))
+    if (!volume.found(Kind::orphan, orphan,
+                      fmt::format("inode {} has no name but {} in directory {}, which another entry covers",
+                                  orphan.value, corral::quoted(name.entry.name), name.directory.value),
+                      "uncover it"))
       continue;
-    CO_TRY_VOID(volume_.excuse(co_await add_names(volume_, name.directory, {name.entry})));
+    CO_TRY_VOID(volume.excuse(co_await add_names(volume, name.directory, {name.entry})));
   }
   co_return Result<>{};
 }
 
-Task<Result<>> OrphanPass::reconnect(std::vector<BlockNo> orphans) {
+Task<Result<>> name_in_lost_and_found(Volume& volume, std::vector<BlockNo> orphans) {
   std::vector<NameEntry> names;
   for (BlockNo orphan : orphans) {
-    const InodeRecord* inode = volume_.inodes.find(orphan);
+    const InodeRecord* inode = volume.inodes.find(orphan);
     const std::string name = orphan_name(*inode);
-    if (!volume_.found(Kind::orphan, orphan, fmt::format("inode {} has no name", orphan.value),
-                       fmt::format("name it /lost+found/{}", name)))
+    if (!volume.found(Kind::orphan, orphan, fmt::format("inode {} has no name", orphan.value),
+                      fmt::format("name it /lost+found/{}", name)))
       continue;
     names.push_back({name, {inode->formal_ino, inode->address}, inode->type});
   }
   if (names.empty()) co_return Result<>{};
-  auto place = co_await lost_and_found();
+  auto place = co_await lost_and_found(volume);
   Result<> done = place ? Result<>{} : std::unexpected(place.error());
   if (place) {
     // A name that an earlier repair gave away is not given twice.
-    CO_TRY(const DirectoryContents contents, co_await read_directory(volume_, *place));
+    CO_TRY(const DirectoryContents contents, co_await read_directory(volume, *place));
     for (NameEntry& name : names)
       while (std::ranges::count(contents.entries, name.name, &NameEntry::name) > 0)
         name.name += "_";
-    done = co_await add_names(volume_, *place, std::move(names));
+    done = co_await add_names(volume, *place, std::move(names));
   }
-  co_return volume_.excuse(done);
-}
-
-Task<Result<>> OrphanPass::run() {
-  CO_TRY_VOID(co_await break_cycles());
-  std::vector<BlockNo> orphans;
-  const std::size_t count = volume_.inodes.inodes().size();
-  // Directories first: the others may lose their names with them.
-  for (const bool directories : {true, false}) {
-    for (std::size_t i = 0; i < count; ++i) {
-      InodeRecord& inode = volume_.inodes.inodes()[i];
-      if ((inode.type == DT_DIR) != directories || !volume_.inodes.is_nameless(inode)) continue;
-      CO_TRY(const bool deleted, co_await free_if_deleted(inode));
-      if (!deleted) orphans.push_back(inode.number());
-    }
-  }
-  CO_TRY_VOID(co_await uncover_names(orphans));
-  co_return co_await reconnect(std::move(orphans));
+  co_return volume.excuse(done);
 }
 
 }  // namespace
@@ -226,8 +192,20 @@ bool is_left_to_mount(Volume& volume, BlockNo number) {
 }
 
 Task<Result<>> reconnect_orphans(Volume& volume) {
-  OrphanPass pass(volume);
-  co_return co_await pass.run();
+  CO_TRY_VOID(co_await break_cycles(volume));
+  std::vector<BlockNo> orphans;
+  const std::size_t count = volume.inodes.inodes().size();
+  // Directories first: the others may lose their names with them.
+  for (const bool directories : {true, false}) {
+    for (std::size_t i = 0; i < count; ++i) {
+      InodeRecord& inode = volume.inodes.inodes()[i];
+      if ((inode.type == DT_DIR) != directories || !volume.inodes.is_nameless(inode)) continue;
+      CO_TRY(const bool deleted, co_await free_if_deleted(volume, inode));
+      if (!deleted) orphans.push_back(inode.number());
+    }
+  }
+  CO_TRY_VOID(co_await uncover_names(volume, orphans));
+  co_return co_await name_in_lost_and_found(volume, std::move(orphans));
 }
 
 Task<Result<>> check_links(Volume& volume) {
