@@ -92,7 +92,7 @@ Result<std::vector<CorralMount>> mounts_to_show(const TopArguments& arguments) {
 }
 
 int show_rates(const TopArguments& arguments) {
-  const auto mounts = this->mounts();
+  const auto mounts = mounts_to_show(arguments);
   if (!mounts || mounts->empty()) {
     fmt::print(stderr, "corral: {}\n", mounts ? "this host has no Corral mount" : mounts.error().describe());
     return kFailed;
@@ -123,7 +123,7 @@ int show_rates(const TopArguments& arguments) {
 /// A line each time. Programs that go on reading see mounts come and go; a mount that cannot be asked says why.
 int show_counters(const TopArguments& arguments) {
   for (;;) {
-    const auto mounts = this->mounts();
+    const auto mounts = mounts_to_show(arguments);
     if (!mounts) {
       fmt::print(stderr, "corral: {}\n", mounts.error().describe());
       return kFailed;
