@@ -4,6 +4,8 @@
 #include "test/support/catch.h"
 #include "tools/corral/cluster/locks_command.h"
 #include "tools/corral/cluster/top_command.h"
+#include "tools/corral/insight/activity_text.h"
+#include "tools/corral/mounts.h"
 
 using namespace corral;
 using nlohmann::json;
