@@ -548,6 +548,9 @@ class CrashRules(ClusterTest):
     def test_killing_the_first_process_ends_the_mount(self):
         one, two, _ = self.mount_all()
         server = process_of(one.root)
+        # The guard's abort can overtake the parent's death signal, and a running server would then leave in order.
+        one.send_signal(signal.SIGSTOP)
+        one.wait_until_stopped()
         one.process.kill()
         one.process.wait()
         wait_until(lambda: not os.path.exists(f"/proc/{server}/fd/0"), "the serving process exits")

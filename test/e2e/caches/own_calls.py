@@ -323,7 +323,7 @@ class Limits(TwoNodes):
         filters = os.path.join(os.path.dirname(SCANNER), "../../support")
         one, two = self.mount_with(sys.executable, "-B", "-c", refuse, filters)
         self.follow_changes("file", one, two)
-        one.process.kill()
+        one.end()
         self.wait_for_recovery(two)
         run("umount", "-l", one.root)
         self.umount_all()
