@@ -42,14 +42,17 @@ Task<Result<std::size_t>> ReadWindows::read(FileData& data, const LockedInode& i
   const bool has_more = offset + wanted < inode.size_bytes();
   // The window leaves the list meanwhile, so that no other reader can drop its buffer.
   std::list<Window> own;
-  const auto found = std::ranges::find_if(
-      windows_, [&](const Window& window) { return window.inode == inode.address() && window.next == offset; });
+  const auto found = std::ranges::find_if(windows_, [&](const Window& window) {
+    // A reader of columns skips some bytes.
+    return window.inode == inode.address() && window.next <= offset && offset <= std::max(window.next, window.end);
+  });
   const bool is_sequential = found != windows_.end();
   if (is_sequential)
     own.splice(own.end(), windows_, found);
   else
     own.push_back({.inode = inode.address(), .next = offset});
   Window& window = own.front();
+  window.next = offset;
   Glock& glock = inode.inode().glock();
   if (std::exchange(window.version, glock.data_version()) != glock.data_version()) window.invalidate();
   if (offset + wanted > window.end && has_more) co_await window.fill(data, inode, wanted);

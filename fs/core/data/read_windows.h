@@ -1,4 +1,5 @@
-/// Readahead for sequential readers whose handles bypass the kernel's page cache because the file has a writer.
+/// Readahead for sequential readers that get none from the kernel: their handles bypass the page cache because the file
+/// has a writer, or the kernel asks for one page at a time.
 ///
 /// A window is a copy of the bytes ahead of one reader. It is filled and read under the inode's glock, and is valid
 /// while Glock::data_version() stays the same. So any change invalidates it, unless the holder calls writing().

@@ -270,7 +270,12 @@ Task<Result<std::size_t>> CachedFile::read_into_pages(PageCache::Span& fill, std
       if (fill.failed) co_return fail_fill(fill);
       CO_TRY(data, std::move(acquired));
     }
-    CO_TRY(const std::size_t length, co_await context_.filesystem->operations().files.read(inode_, offset, buffer));
+    // The kernel reads a page alone if a write has left it partly filled, and does not read ahead of such pages.
+    FileOperations& files = context_.filesystem->operations().files;
+    Task<Result<std::size_t>> reading = buffer.size() == context_.page_bytes
+                                            ? files.read_with_readahead(inode_, offset, buffer)
+                                            : files.read(inode_, offset, buffer);
+    CO_TRY(const std::size_t length, co_await std::move(reading));
     const bool too_weak = data.held() && must_exclude_readers() && data.glock().node_mode() != GlockMode::exclusive;
     if (too_weak || CancellationToken::is_cancelled() || !pages_.may_fill(fill) || remote_lowerings_.delay(&fill))
       continue;
