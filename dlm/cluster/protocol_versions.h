@@ -9,10 +9,10 @@ namespace corral::cluster {
 
 /// The newest version that this release supports. It covers all messages on all channels, and any new message or
 /// new meaning of a field raises it (test/wire_versions.py).
-constexpr std::uint32_t kProtocolVersion = 7;
+constexpr std::uint32_t kProtocolVersion = 8;
 /// How many earlier versions this release also supports. They include the last release's, so that a cluster can be
 /// upgraded node by node.
-constexpr std::uint8_t kOlderProtocols = 0;
+constexpr std::uint8_t kOlderProtocols = 1;
 
 /// A contiguous range of supported versions.
 struct ProtocolVersions {

@@ -12,7 +12,8 @@ struct NoticeMessage {
   static constexpr std::uint8_t kAcknowledgement = 0x80;
   std::uint8_t type = 0;  ///< FileNotice::Kind, or kAcknowledgement
   std::uint8_t concerned = 0;
-  /// With `truncated` it means `in_advance`. With `write_back` it means the kind `lowered`.
+  /// With `truncated` it means `in_advance`. With `write_back` it means the kind `lowered`. In an
+  /// acknowledgement it means Interest::all_but_growth.
   std::uint8_t variant = 0;
   Obstacle obstacle = Obstacle::none;
   std::array<std::uint8_t, 4> unused{};
@@ -25,12 +26,18 @@ struct NoticeMessage {
         type >= std::to_underlying(FileNotice::Kind::grown) && type <= std::to_underlying(FileNotice::Kind::write_back);
     return (is_notice || type == kAcknowledgement) && concerned <= 1 && size <= std::uint64_t{INT64_MAX};
   }
+  Interest interest() const {
+    if (concerned == 0) return Interest::none;
+    return variant != 0 ? Interest::all_but_growth : Interest::all;
+  }
   std::vector<std::byte> bytes() const {
     const auto all = std::as_bytes(std::span(this, 1));
     return {all.begin(), all.end()};
   }
 };
 static_assert(sizeof(NoticeMessage) == 32);
+
+constexpr std::uint32_t kVersionOfDeferredGrowth = 8;
 
 NodeSet set_of(Member member) {
   return NodeSet{1} << member.node.value;
@@ -133,22 +140,22 @@ Task<NodeSet> FileNotices::holders(GlockName name, GlockMode mode) {
   co_return co_await locks_.holders(name, mode);
 }
 
-Task<NodeSet> FileNotices::notify(NodeSet nodes, FileNotice notice) {
+Task<Peers::Replies> FileNotices::poll(NodeSet nodes, FileNotice notice) {
   const WaitScope waiting(WaitKind::locks);
   const auto place = outstanding_.emplace(outstanding_.end(), executor_, notice, nodes);
   send(*place);
   while (place->awaited != 0)
     co_await place->changed.wait();
-  const NodeSet concerned = place->concerned;
+  const Replies replies = place->replies;
   outstanding_.erase(place);
-  co_return concerned;
+  co_return replies;
 }
 
-void FileNotices::acknowledged(NodeSet sender, std::uint64_t number, bool concerned) {
+void FileNotices::acknowledged(NodeSet sender, std::uint64_t number, Interest interest) {
   const auto found = std::ranges::find(outstanding_, number, &Outstanding::number);
   if (found == outstanding_.end() || (found->awaited & sender) == 0) return;
   found->awaited &= ~sender;
-  if (concerned) found->concerned |= sender;
+  found->replies.add(sender, interest);
   found->changed.notify_all();
 }
 
@@ -160,14 +167,20 @@ void FileNotices::received(Member from, std::span<const std::byte> message) {
     return;
   }
   if (in.type == NoticeMessage::kAcknowledgement && in.number == 0) return note_obstacle(from, in.obstacle);
-  if (in.type == NoticeMessage::kAcknowledgement) return acknowledged(set_of(from), in.number, in.concerned != 0);
+  if (in.type == NoticeMessage::kAcknowledgement) return acknowledged(set_of(from), in.number, in.interest());
   if (paused_) return kept_back_.push_back({from, {message.begin(), message.end()}});
-  auto acknowledge = [this, from, number = in.number](bool concerned) {
-    const NoticeMessage out{
-        .type = NoticeMessage::kAcknowledgement, .concerned = concerned, .number = number, .inode = {}, .size = {}};
-    if (!stopped_) link_.send(from, LinkChannel::filesystem, out.bytes());
+  auto acknowledge = [this, from, number = in.number](Interest interest) {
+    if (stopped_) return;
+    const bool defers = interest == Interest::all_but_growth && link_.version_with(from) >= kVersionOfDeferredGrowth;
+    const NoticeMessage out{.type = NoticeMessage::kAcknowledgement,
+                            .concerned = interest != Interest::none,
+                            .variant = defers,
+                            .number = number,
+                            .inode = {},
+                            .size = {}};
+    link_.send(from, LinkChannel::filesystem, out.bytes());
   };
-  if (listener_ == nullptr) return acknowledge(false);
+  if (listener_ == nullptr) return acknowledge(Interest::none);
   FileNotice notice{.kind = static_cast<FileNotice::Kind>(in.type), .inode = in.inode, .size = in.size};
   notice.in_advance = in.variant != 0 && notice.kind == FileNotice::Kind::truncated;
   if (in.variant != 0 && notice.kind == FileNotice::Kind::write_back) notice.kind = FileNotice::Kind::lowered;

@@ -43,7 +43,7 @@ class FileNotices final : public Peers, public LinkUser {
 
   void set_listener(PeerListener* listener) override { listener_ = listener; }
   Task<NodeSet> holders(GlockName name, GlockMode mode) override;
-  Task<NodeSet> notify(NodeSet nodes, FileNotice notice) override;
+  Task<Replies> poll(NodeSet nodes, FileNotice notice) override;
 
   void received(Member from, std::span<const std::byte> message) override;
   void connected(Member peer) override;
@@ -55,14 +55,14 @@ class FileNotices final : public Peers, public LinkUser {
     FileNotice notice;
     std::uint64_t number = 0;
     NodeSet awaited = 0;
-    NodeSet concerned = 0;
+    Replies replies;
     Signal changed;
   };
   /// The other members.
   NodeSet reachable() const;
   void send(Outstanding& outstanding);
   void note_obstacle(Member member, Obstacle obstacle);
-  void acknowledged(NodeSet sender, std::uint64_t number, bool concerned);
+  void acknowledged(NodeSet sender, std::uint64_t number, Interest interest);
 
   Executor& executor_;
   Link& link_;

@@ -74,6 +74,7 @@ class [[nodiscard]] GlockHolder {
 /// file, so all of it is dropped when this node's mode changes.
 struct PeerHandles {
   std::optional<NodeSet> audience;  ///< in EX: the nodes that have the file open
+  NodeSet deferring = 0;            ///< of those, the ones that need no growth notice (Interest::all_but_growth)
   std::uint32_t version = 0;        ///< counts the changes of the mode
   bool has_no_writer = false;       ///< for speed only
   bool have_size = false;           ///< in PR: every open handle's i_size is the file's size

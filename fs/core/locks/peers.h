@@ -29,11 +29,18 @@ struct FileNotice {
   bool in_advance = false;
 };
 
+/// Which further notices of a file their receiver needs.
+enum class Interest : std::uint8_t {
+  none,
+  all,
+  /// It has a pending write that reads the size under the inode glock, so it needs no growth notice until then.
+  all_but_growth,
+};
+
 class PeerListener {
  public:
   virtual ~PeerListener() = default;
-  /// The argument is true if this node needs further notices of this kind.
-  using Acknowledge = std::function<void(bool)>;
+  using Acknowledge = std::function<void(Interest)>;
   /// Notices from one sender arrive in order, and the last one may be duplicated. `acknowledge` is called at most once.
   virtual void noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) = 0;
   /// A node has left or died, so files may have changed without a notice. `gone` are the nodes that have left.
@@ -48,8 +55,18 @@ class Peers {
   /// must hold the inode's iopen glock.
   virtual Task<NodeSet> holders(GlockName name, GlockMode mode) = 0;
   /// Waits until each of the nodes has acknowledged the notice or left the view, or until this node has left the view.
-  /// Returns the nodes that acknowledged with true.
-  virtual Task<NodeSet> notify(NodeSet nodes, FileNotice notice) = 0;
+  /// Returns the nodes that have an interest.
+  Task<NodeSet> notify(NodeSet nodes, FileNotice notice) { co_return (co_await poll(nodes, notice)).interested; }
+  struct Replies {
+    NodeSet interested = 0;
+    NodeSet deferring = 0;  ///< of those, the ones with Interest::all_but_growth
+    void add(NodeSet node, Interest interest) {
+      if (interest != Interest::none) interested |= node;
+      if (interest == Interest::all_but_growth) deferring |= node;
+    }
+  };
+  /// notify(), with the details of the replies.
+  virtual Task<Replies> poll(NodeSet nodes, FileNotice notice) = 0;
 };
 
 }  // namespace corral

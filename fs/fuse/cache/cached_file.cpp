@@ -426,18 +426,23 @@ Task<void> CachedFile::send_notice(FileNotice::Kind kind, std::uint64_t size, No
   if (peers == nullptr) co_return;
   const UnchangedMode mode(inode_glock());
   const std::optional<NodeSet> audience = mode.peers().audience;
-  if (audience == NodeSet{0} && prepared == 0) co_return;
+  const NodeSet spared = kind == FileNotice::Kind::grown ? mode.peers().deferring : 0;
+  if (audience && (*audience & ~spared) == 0 && prepared == 0) co_return;
   // Otherwise nodes that append to one file would hand the glocks over after each record.
   const GlockRef data = data_glock();
   data->begin_finishing();
   NodeSet nodes =
       audience ? *audience : co_await peers->holders({GlockType::iopen, inode_.value}, GlockMode::exclusive);
-  nodes |= prepared;
-  if (nodes != 0) nodes = co_await peers->notify(nodes, {.kind = kind, .inode = inode_.value, .size = size});
+  nodes = (nodes & ~spared) | prepared;
+  Peers::Replies replies;
+  if (nodes != 0) replies = co_await peers->poll(nodes, {.kind = kind, .inode = inode_.value, .size = size});
+  nodes = replies.interested;
   data->end_finishing();
   if (kind == FileNotice::Kind::truncated && (nodes & ~prepared) != 0 && handles_.dirtying != 0)
     remote_lowerings_.expect(nodes & ~prepared);
-  if (mode.is(GlockMode::exclusive)) mode.peers().audience = nodes;
+  if (!mode.is(GlockMode::exclusive)) co_return;
+  mode.peers().audience = nodes | spared;
+  mode.peers().deferring = replies.deferring | spared;
 }
 
 /// No node can resize the file while this one holds the inode glock shared, and a later OPEN settles its own i_size.

@@ -411,23 +411,27 @@ void KernelCaches::noticed(NodeSet sender, const FileNotice& notice, Acknowledge
   // A file that is not open gets its size at the next OPEN.
   const auto open = open_.find(BlockNo(notice.inode));
   const std::shared_ptr<CachedFile> file = open != open_.end() ? open->second : nullptr;
-  if (context_.cut_off) return acknowledge(false);
+  if (context_.cut_off) return acknowledge(Interest::none);
   if (notice.kind == FileNotice::Kind::truncated) return shrinks_.noticed(sender, notice, file, std::move(acknowledge));
-  if (!file) return acknowledge(false);
+  if (!file) return acknowledge(Interest::none);
   file->spawn(act_on(file, sender, notice, std::move(acknowledge)));
 }
 
 Task<void> KernelCaches::act_on(std::shared_ptr<CachedFile> file, NodeSet sender, FileNotice notice,
                                 Acknowledge acknowledge) {
-  if (notice.kind == FileNotice::Kind::write_back) co_return acknowledge(co_await file->write_back_for_reader());
+  if (notice.kind == FileNotice::Kind::write_back) {
+    const bool is_writer = co_await file->write_back_for_reader();
+    co_return acknowledge(is_writer ? Interest::all : Interest::none);
+  }
   if (notice.kind == FileNotice::Kind::lowered) {
     while (file->size().is_cutting_page())
       co_await file->size().changed().wait();
-    co_return acknowledge(true);
+    co_return acknowledge(Interest::all);
   }
+  if (notice.size != 0 && file->size().defer_growth()) co_return acknowledge(Interest::all_but_growth);
   // It fails only if this node's handles of the file have become useless.
   static_cast<void>(co_await file->size().follow_growth(sender, notice.size));
-  acknowledge(true);
+  acknowledge(Interest::all);
 }
 
 void KernelCaches::notices_missed(NodeSet gone) {

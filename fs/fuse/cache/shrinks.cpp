@@ -19,7 +19,7 @@ void Shrinks::noticed(NodeSet sender, const FileNotice& notice, const std::share
   if (shrink && open && shrink->file == open) return open->spawn(follow(shrink, std::move(acknowledge)));
   if (shrink) shrink->over.set();
   // A file that is not open gets its size at the next OPEN.
-  if (!open) return acknowledge(false);
+  if (!open) return acknowledge(Interest::none);
   open->spawn(follow_unprepared(open, notice.size, std::move(acknowledge)));
 }
 
@@ -48,7 +48,7 @@ Task<void> Shrinks::hold(Key key, std::shared_ptr<Shrink> shrink) {
 
 Task<void> Shrinks::acknowledge_when_prepared(std::shared_ptr<Shrink> shrink, PeerListener::Acknowledge acknowledge) {
   co_await shrink->prepared.wait();
-  acknowledge(true);
+  acknowledge(Interest::all);
 }
 
 /// The sender can give up the data glock, so the READs that the lowering waits for are served.
@@ -58,13 +58,13 @@ Task<void> Shrinks::follow(std::shared_ptr<Shrink> shrink, PeerListener::Acknowl
   // It fails only if this node's handles of the file have become useless.
   static_cast<void>(co_await size.settle(SizeSync::Goal::exact));
   shrink->over.set();
-  if (acknowledge) acknowledge(true);
+  if (acknowledge) acknowledge(Interest::all);
 }
 
 Task<void> Shrinks::follow_unprepared(std::shared_ptr<CachedFile> file, std::uint64_t size,
                                       PeerListener::Acknowledge acknowledge) {
   co_await file->size().follow_truncate(size);
-  acknowledge(true);
+  acknowledge(Interest::all);
 }
 
 void Shrinks::senders_left(NodeSet gone) {

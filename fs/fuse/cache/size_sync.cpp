@@ -69,6 +69,15 @@ bool SizeSync::needs_inode_lock(std::uint64_t size) const {
   return plan(size, Goal::exact).needs_pin;
 }
 
+/// Nothing here can read the file, and lseek(2) waits for the inode lock. This makes racing appends cheap.
+bool SizeSync::defer_growth() {
+  const InodeLock::Holder* holder = file_.lock().holder();
+  if (holder == nullptr || !holder->is_direct_write() || file_.handles().reading != 0) return false;
+  distrust_notices();
+  growth_deferred_ = true;
+  return true;
+}
+
 /// A notice spares this node the glock, which the sender would have to flush its journal to give up. Its size is
 /// current if nothing but this sender has changed the file since the size was last read here.
 Task<Result<>> SizeSync::follow_growth(NodeSet sender, std::uint64_t size) {
@@ -76,13 +85,6 @@ Task<Result<>> SizeSync::follow_growth(NodeSet sender, std::uint64_t size) {
     // The sender is a reader (show_everywhere()).
     CO_TRY(const Attributes attributes, co_await file_.attributes());
     co_await show(attributes.size_bytes);
-    co_return Result<>{};
-  }
-  // Nothing here can read the file, and lseek(2) waits for the inode lock. This makes racing appends cheap.
-  const InodeLock::Holder* holder = file_.lock().holder();
-  if (holder != nullptr && holder->is_direct_write() && file_.handles().reading == 0) {
-    distrust_notices();
-    growth_deferred_ = true;
     co_return Result<>{};
   }
   const Hint hint = sender == trusted_sender_ ? Hint{sender, size, trust_} : Hint{};

@@ -53,6 +53,8 @@ class SizeSync {
   Task<void> show_everywhere();
   /// True if show_everywhere() has nothing to do for a read up to `end` that holds the inode glock now.
   bool is_shown_everywhere(std::uint64_t end) const;
+  /// True if a growth notice can be left to the pending write (take_deferred_growth()).
+  bool defer_growth();
   /// These return when the notice may be acknowledged.
   Task<Result<>> follow_growth(NodeSet sender, std::uint64_t size);
   Task<void> follow_truncate(std::uint64_t size);

@@ -64,19 +64,19 @@ class ModelLockSpace {
         if (holder.node != number_ && !compatible(holder.mode, mode)) nodes |= NodeSet{1} << holder.node;
       co_return nodes;
     }
-    Task<NodeSet> notify(NodeSet nodes, FileNotice notice) override {
-      NodeSet concerned = 0;
+    Task<Replies> poll(NodeSet nodes, FileNotice notice) override {
+      Replies replies;
       for (NodeNumber number = 0; nodes >> number != 0; ++number) {
         if ((nodes >> number & 1) == 0) continue;
         co_await space_.executor_.sleep_until(departs(to_peers_));
         const auto peer = space_.nodes_.find(number);
         if (peer == space_.nodes_.end() || peer->second->listener_ == nullptr) continue;
-        const auto acknowledged = std::make_shared<Completion<bool>>(space_.executor_);
+        const auto acknowledged = std::make_shared<Completion<Interest>>(space_.executor_);
         peer->second->listener_->noticed(NodeSet{1} << number_, notice,
-                                         [acknowledged](bool yes) { acknowledged->set(yes); });
-        if (co_await acknowledged->wait()) concerned |= NodeSet{1} << number;
+                                         [acknowledged](Interest interest) { acknowledged->set(interest); });
+        replies.add(NodeSet{1} << number, co_await acknowledged->wait());
       }
-      co_return concerned;
+      co_return replies;
     }
 
    private:
