@@ -77,6 +77,8 @@ class Membership final : private LinkUser {
   bool may_serve() const { return core_.may_serve(environment_.executor.now()); }
   bool might_serve() const { return core_.may_serve(environment_.executor.recent()); }  ///< at Clock::recent()
   Time lease_end() const { return core_.node().lease.end(); }
+  /// If this process exits, no other node counts it as dead before then (KnownIncarnations::process_ended()).
+  Time exit_unnoticed_until() const { return exit_unnoticed_until_; }
   const MembershipCore& core() const { return core_; }
   const NodeFencing& fencing() const { return fencing_; }
   const MembershipWarnings& warnings() const { return warnings_; }
@@ -121,6 +123,7 @@ class Membership final : private LinkUser {
   Event look_again_;
   Signal scanned_;
   HeartbeatLatency latency_;
+  Time exit_unnoticed_until_{};
   Time looked_{};  ///< begin of the last scan that was taken in
   bool looks_at_size_ = false;
   std::optional<Time> not_admitted_since_;  ///< the disk has rejected every registration or claim since

@@ -37,6 +37,11 @@ struct Timing {
     const Duration wanted = std::max<Duration>(own_timeout / 50, heartbeat_interval * static_cast<int>(members) / 5);
     return std::max(heartbeat_interval, std::min<Duration>({wanted, own_timeout / 20, std::chrono::seconds(1)}));
   }
+  /// A node whose host refuses connections has exited when its slot has not changed for at least this long. `interval`
+  /// and `latency` are those that its last heartbeat has published.
+  static constexpr Duration silence_of_exit(Duration interval, Duration latency) {
+    return interval / 4 * 5 + 2 * latency;
+  }
   /// A lease needs two successive scans, of two reads each. It starts to lapse at 1.5 times this latency.
   Duration slow_heartbeat() const { return own_timeout / 8; }
 

@@ -52,8 +52,9 @@ class Lease {
  public:
   virtual ~Lease() = default;
   virtual bool certain() const = 0;
-  virtual bool was_certain() const = 0;              ///< at Clock::recent()
-  virtual Time certain_until() const { return {}; }  ///< see LockSpace
+  virtual bool was_certain() const = 0;                         ///< at Clock::recent()
+  virtual Time certain_until() const { return {}; }             ///< see LockSpace
+  virtual Time owned_until() const { return certain_until(); }  ///< see LockSpace
   virtual Task<bool> wait_until_certain() = 0;
   virtual bool awaits_recovery() const { return false; }  ///< see LockSpace
 };
@@ -76,6 +77,7 @@ class DlmLockSpace final : public LockSpace {
   void cancel(GlockName name) override;
   bool certain() const override { return lease_.certain(); }
   Time certain_until() const override { return lease_.certain_until(); }
+  Time owned_until() const override { return lease_.owned_until(); }
   bool was_certain() const override { return lease_.was_certain(); }
   Task<bool> wait_until_certain() override { return lease_.wait_until_certain(); }
   bool awaits_recovery() const override { return lease_.awaits_recovery(); }

@@ -3,6 +3,7 @@
 /// After the lease expires, no request gets a lock. The next membership scan either renews the lease or ends the node.
 #pragma once
 
+#include <algorithm>
 #include <functional>
 #include <optional>
 
@@ -25,6 +26,9 @@ class NodeLease final : public Lease {
   bool certain() const override;
   bool was_certain() const override;
   Time certain_until() const override { return was_certain() ? incarnation_.membership->lease_end() : Time{}; }
+  Time owned_until() const override {
+    return was_certain() ? std::min(certain_until(), incarnation_.membership->exit_unnoticed_until()) : Time{};
+  }
   Task<bool> wait_until_certain() override;
   bool awaits_recovery() const override { return !incarnation_.unrecovered.empty(); }
 

@@ -88,8 +88,8 @@ bool KnownIncarnations::process_ended(Member member) const {
   const Slot& slot = *monitor_.slot(member.node);
   const Duration interval = std::chrono::milliseconds(slot.interval_ms);
   const Duration latency = std::chrono::milliseconds(slot.cycle_ms);
-  return !slot.outlasted &&
-         monitor_.silence(member.node) >= std::max(timing_.ended_after, interval / 4 * 5) + 2 * latency;
+  return !slot.outlasted && monitor_.silence(member.node) >=
+                                std::max(timing_.ended_after + 2 * latency, Timing::silence_of_exit(interval, latency));
 }
 
 bool KnownIncarnations::is_dead(Member member) const {

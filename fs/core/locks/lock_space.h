@@ -136,6 +136,9 @@ class LockSpace {
   virtual bool was_certain() const { return certain(); }
   /// certain() stays true until then, unless the node ends by itself. A time in the past where that is not known.
   virtual Time certain_until() const { return {}; }
+  /// No other node can take this node's locks before then, even if this process crashes now. That is much earlier than
+  /// certain_until(), because the others do not wait for the failure timeout once a process has exited.
+  virtual Time owned_until() const { return certain_until(); }
   /// Returns when certain() again, or with false when the lock space is gone for this node.
   virtual Task<bool> wait_until_certain() = 0;
   /// True while the locks of a dead node are blocked, until its journal is replayed.

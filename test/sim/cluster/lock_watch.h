@@ -47,6 +47,7 @@ class WatchedLockSpace final : public LockSpace {
   Peers* peers() override { return real_.peers(); }
   void cancel(GlockName name) override { real_.cancel(name); }
   bool certain() const override { return real_.certain(); }
+  Time owned_until() const override { return real_.owned_until(); }
   Task<bool> wait_until_certain() override { return real_.wait_until_certain(); }
   bool awaits_recovery() const override { return real_.awaits_recovery(); }
   Task<void> leave() override;
