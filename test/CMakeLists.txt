@@ -62,7 +62,7 @@ set_tests_properties(test_sim_cuts PROPERTIES COST 2000)
 # Whole clusters as a program; see docs/internals/TESTING.md.
 file(GLOB simulation_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/sim/cluster/*.cpp
   ${CMAKE_CURRENT_SOURCE_DIR}/sim/kernel/*.cpp ${CMAKE_CURRENT_SOURCE_DIR}/sim/rejoin/*.cpp
-  ${CMAKE_CURRENT_SOURCE_DIR}/sim/liveness/*.cpp)
+  ${CMAKE_CURRENT_SOURCE_DIR}/sim/liveness/*.cpp ${CMAKE_CURRENT_SOURCE_DIR}/sim/names/*.cpp)
 list(FILTER simulation_sources EXCLUDE REGEX "(corral_sim|_test)\\.cpp$")
 file(GLOB planted_bugs CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/planted/*.patch)
 list(LENGTH planted_bugs planted_bugs)

@@ -40,7 +40,24 @@ Inode::~Inode() {
   table_.name_bytes_ -= found_as_.size();
 }
 
+namespace {
+std::uint64_t hash_of_name(BlockNo directory, std::string_view name) {
+  return std::hash<std::string_view>()(name) + directory.value * 0x9E3779B97F4A7C15U;
+}
+
+std::uint64_t filter_bits(std::uint64_t hash) {
+  return std::uint64_t{1} << (hash >> 58) | std::uint64_t{1} << (hash >> 52 & 63);
+}
+}  // namespace
+
+bool Inode::has_left_name(BlockNo directory, std::string_view name) const {
+  return former_names_ != 0 && (filter_bits(hash_of_name(directory, name)) & ~former_names_) == 0;
+}
+
 void Inode::set_found(BlockNo directory, std::string_view name) {
+  const std::uint64_t hash = name.empty() ? name_hash_ : hash_of_name(directory, name);
+  if (name_hash_ != 0 && name_hash_ != hash) former_names_ |= filter_bits(name_hash_);
+  name_hash_ = hash;
   found_in = directory;
   table_.name_bytes_ += name.size() - found_as_.size();
   found_as_ = name;

@@ -81,6 +81,8 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   BlockNo found_in{};
   const std::string& found_as() const { return found_as_; }
   void set_found(BlockNo directory, std::string_view name);
+  /// True if the inode was found under this name, and later under another. Rarely it is true for other names too.
+  bool has_left_name(BlockNo directory, std::string_view name) const;
   AllocationWindow window;
   std::unique_ptr<LookupAhead> lookup_ahead;  ///< of a directory in which names were looked up
   std::unique_ptr<LeavesAhead> leaves_ahead;  ///< of a hashed directory on a cluster mount
@@ -110,6 +112,8 @@ class Inode : public boost::intrusive::list_base_hook<boost::intrusive::link_mod
   std::uint64_t formal_number_;
   GlockRef glock_;
   std::string found_as_;
+  std::uint64_t name_hash_ = 0;     ///< of the last name, even if `found_as_` was dropped to save memory
+  std::uint64_t former_names_ = 0;  ///< a Bloom filter of the earlier ones
   std::uint32_t references_ = 0;
   std::uint32_t holds_ = 0;
   bool is_directory_ = false;  ///< when its dinode was last read

@@ -133,7 +133,8 @@ Task<Result<>> Continuity::attach(Filesystem& filesystem, std::vector<std::strin
       [&](BlockNo inode) { return mounted_inodes.contains(inode) || mounted_inodes.contains(context_.volume.root); });
   for (const BlockNo inode : obsolete)
     context_.references.make_obsolete(inode);
-  context_.caches.leases().revoke([&obsolete](BlockNo inode) { return obsolete.contains(inode); });
+  // A request that was still running at the loss may have granted one.
+  context_.caches.leases().revoke_all();
   std::vector<std::uint64_t> cached = context_.references.nodes();
   context_.use(filesystem);
   context_.caches.attach(filesystem);

@@ -60,6 +60,9 @@ class Continuity {
   /// There will be no next incarnation, so requests stop waiting for it.
   void give_up() { context_.survivors.give_up_all(); }
 
+  /// For a successor that knows no dentry leases without a timeout: ends all, and grants none until resume_leases().
+  Task<Result<>> end_leases() { return context_.caches.leases().suspend(); }
+  void resume_leases() { context_.caches.leases().resume(); }
   /// The connection must be paused, and have no obstacle to a handover.
   SavedFront save();
   /// Call this before the connection starts.

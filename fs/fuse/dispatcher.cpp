@@ -65,6 +65,7 @@ Dispatcher::Dispatcher(RequestContext& context, RequestHandlers& handlers)
   if (!context_.caches.shared()) return;
   context_.channel.judge = [this] { return judge_answer(); };
   context_.channel.on_failure = [this](const fuse_in_header& request, std::span<const std::byte> arguments, int error) {
+    handlers_.note_failure(request, arguments);
     return context_.disconnected || has_incarnation() ? error : handlers_.note_loss(request, arguments, error);
   };
   context_.channel.on_held = [this] {

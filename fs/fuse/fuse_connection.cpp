@@ -78,6 +78,8 @@ bool FuseConnection::has_unsafe_mappings() const {
 void FuseConnection::disconnect() {
   if (context_.disconnected) return;
   context_.disconnected = true;
+  // After a lazy unmount the kernel keeps its dentries, and this node is about to release its locks.
+  if (!destroy_) context_.caches.leases().revoke_all();
   watch_.reset();
   context_.locks.end();
   context_.control.stop();
@@ -175,7 +177,8 @@ void FuseConnection::dispatch(Message message) {
   if (opcode == FUSE_FORGET || opcode == FUSE_BATCH_FORGET)
     return context_.references.forget(context_.filesystem, message);
   if (!is_background(opcode)) {
-    context_.caches.leases().heard_from(message.header().pid);
+    // An LSM reads the label of a new dentry before the kernel sets its timeout (d_splice_alias() in fuse_lookup()).
+    if (opcode != FUSE_GETXATTR) context_.caches.leases().heard_from(message.header().pid);
     context_.caches.links().heard_from(message.header().pid);
   }
   Request request = dispatcher_.request_of(std::move(message));
@@ -240,6 +243,7 @@ void FuseConnection::take_agreement(std::uint32_t minor, std::uint64_t flags) {
   context_.caches.context().sees_every_close = (flags & FUSE_POSIX_LOCKS) != 0 || minor < protocol::kMinorOfNoFlush;
   context_.caches.context().recent_kernel = minor >= protocol::kMinorOfPrune && context_.settings.trusts_version;
   context_.caches.context().notification_locks = context_.settings.notification_locks;
+  context_.caches.context().grants_leases = context_.settings.grants_leases && context_.caches.shared();
   context_.caches.context().locks_eof_page = context_.settings.locks_eof_page;
   context_.caches.context().maps_direct_handles = (flags & protocol::kDirectIoAllowMmap) != 0;
   context_.caches.context().has_parallel_writes =

@@ -1,6 +1,10 @@
 // Saves and restores the FUSE server's state. These are members of the classes whose state they move.
 #include "fs/fuse/state/saved_front.h"
 
+#include <algorithm>
+
+#include <sys/stat.h>
+
 #include "fs/fuse/requests/file_requests.h"
 
 namespace corral {
@@ -61,6 +65,9 @@ void KernelCaches::restore(const SavedFront& saved) {
     const auto& known = known_[cached.inode] = std::make_shared<KnownToKernel>(cached.known);
     known->file.reset();
     known->former_end = known->cached_end;
+    // Release 0.4.0 gives these attributes no timeout, and the gate needs one (DentryLeases::attribute_timeout()).
+    if (context_.shared && S_ISDIR(known->permissions.mode))
+      context_.channel.invalidate_attributes(context_.numbers.to_node(cached.inode));
   }
   for (const SavedFront::OpenFile& open : saved.open_files) {
     const std::shared_ptr<CachedFile> file = add_handle(open.inode);
@@ -77,32 +84,25 @@ void KernelCaches::restore(const SavedFront& saved) {
 
 void DentryLeases::save(SavedFront& saved) const {
   for (const auto& [address, directory] : directories_) {
-    if (directory.doubt != 0) saved.doubted_directories.push_back(address);
-    for (auto [name, lease] : directory.names) {
-      start_applied(lease);
-      SavedFront::Lease& one = saved.leases.emplace_back(address, name, lease.inode, lease.until);
-      for (const Reply& reply : lease.unapplied)
-        one.threads.push_back(reply.thread);
+    for (const auto& [name, lease] : directory->leases) {
+      const bool is_valid = lease->state == State::valid && !std::ranges::contains(directory->removal.leases, lease);
+      SavedFront::Lease& one =
+          saved.leases.emplace_back(address, lease->name, lease->inode, is_valid ? Time::max() : Time{});
+      for (const Reply reply : lease->replies)
+        if (!replies_.is_applied(reply)) one.threads.push_back(reply.thread);
     }
   }
 }
 
+/// The ledger may have a name once for each thread, and several names for one thread.
 void DentryLeases::restore(const SavedFront& saved) {
   for (const SavedFront::Lease& one : saved.leases) {
-    // The ledger may have a name once for each thread, and several names for one thread.
-    const auto [place, is_new] = directories_[one.directory].names.try_emplace(one.name);
-    Lease& lease = place->second;
-    lease.inode = is_new || lease.inode == one.inode ? one.inode : kObsolete;
-    lease.number = ++numbers_;
-    lease.until = one.until;
-    for (const std::uint32_t thread : one.threads) {
-      const Reply reply{.thread = thread, .number = lease.number, .prepared = context_.executor.now()};
-      lease.unapplied.push_back(applying_.try_emplace(thread, reply).first->second);
-    }
+    const LeaseRef lease = find_or_add({one.directory, one.name}, one.inode);
+    for (const std::uint32_t thread : one.threads)
+      expect(*lease, replies_.expect(thread));
+    if (one.until != Time::max()) revoke(*lease);
   }
-  count_ = saved.leases.size();
-  for (const BlockNo directory : saved.doubted_directories)
-    directories_[directory].doubt = ++numbers_;
+  context_.ledger.drop_inherited_leases();
 }
 
 void LinkCounts::save(SavedFront& saved) const {

@@ -20,7 +20,7 @@ from changes import TREE, added_files, git, is_python, untracked_files  # noqa: 
 # The first pattern that matches the start of a path names the targets to build, and the tests to run.
 RULES = [
     (r"test/sim/(cluster|rejoin|liveness)/", "corral-sim test_simulation", "simulated_clusters|test_simulation"),
-    (r"test/sim/kernel/", "test_kernel_model", "test_kernel_model"),
+    (r"test/sim/(kernel|names)/", "test_kernel_model", "test_kernel_model"),
     (r"test/dlm/sim/", "test_dlm_sim", "test_dlm_sim"),
     (r"(test/)?fs/scrub/", "test_scrub", "test_scrub"),
     (r"test/fs/core/", "test_fs", "test_fs(_golden)?"),

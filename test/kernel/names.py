@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""names.py FOLDER: two nodes under stock kernels that cannot drop all names at once (fs/fuse/cache/dentry_leases.h).
+"""names.py FOLDER: two nodes under stock kernels (fs/fuse/cache/dentry_leases.h).
 Each must remember names, and show no old one. FOLDER has the programs. Exit status 77 where this cannot be tried."""
 
 import json
@@ -17,7 +17,9 @@ STORIES = (("test ! -e $b/x", ": >$a/x", "test -e $b/x"),
            (": >$b/x && echo new >$b/y && test ! -s $b/x", "mv $a/y $a/x", "test -s $b/x"),
            (": >$b/x && test -e $b/x && mv $b/x $b/y", "mv $a/y $a/z", "test ! -e $b/y"),
            ("cd $b && test ! -e x", ": >$a/x", "chmod 700 $b && test -e x"),
-           ("mkdir -p $b/x/inner && test -e $b/x", "mv $a/x $a/y", "test ! -e $b/x"))
+           ("mkdir -p $b/x/inner && test -e $b/x", "mv $a/x $a/y", "test ! -e $b/x"),
+           (": >$b/x && for i in 1 2 3 4; do test -e $b/x; done", "rm $a/x", "test ! -e $b/x"),
+           (": >$b/x && for i in 1 2 3 4; do test -e $b/x; done && mv $b/x $b/y", "rm $a/y", "test ! -e $b/y"))
 
 
 class Names(unittest.TestCase):

@@ -1,244 +1,244 @@
 #include "fs/fuse/cache/dentry_leases.h"
 
 #include <algorithm>
+#include <ranges>
 
 #include <sys/stat.h>
+
+#include "fs/fuse/cache/kernel_caches.h"
 
 namespace corral {
 
 namespace {
-constexpr std::chrono::seconds kLease{2};
-constexpr Duration kLeaseWithRounding = DentryLeases::kLongestLease;
-static_assert(kLeaseWithRounding > kLease);
-/// The lease of a reply that is proved within this time counts from its end. Later proofs are recorded one by one.
-constexpr Duration kPromptProof = std::chrono::milliseconds(50);
-constexpr Duration kBetweenSweeps = std::chrono::seconds(1);
-/// For speed only: a directory that other nodes have just changed gets no leases for this long.
-constexpr Duration kContention = std::chrono::seconds(1);
-/// For speed only: a lease that has expired still gives the notification this long.
-constexpr Duration kLeastWait = std::chrono::milliseconds(10);
-/// For speed only: a notification that takes longer may be waiting for the directory's lock.
-constexpr Duration kFirstLookAtThread = std::chrono::milliseconds(2);
-/// At about 160 bytes each, leases take at most a twelfth of cache=.
+/// With its records a lease takes about 500 bytes, so leases take at most a quarter of cache=.
 constexpr std::size_t kCacheBytesPerLease = 2048;
+/// After a rejoin the first walk through a directory waits until all its leases have ended.
+constexpr std::size_t kMostLeasesInDirectory = 4096;
+/// For speed only. Ending a lease costs about as much as these LOOKUPs, so a busy inode loses at most half its speed.
+constexpr std::uint8_t kLookupsAfterRevocation = 8;
+/// The kernel rounds a timeout up to a jiffy, and trusts the attributes through the last one (fuse_time_to_jiffies(),
+/// fuse_permission()). HZ is at least 100.
+constexpr Duration kTimeoutRounding = std::chrono::milliseconds(20);
 
-/// For speed only: a directory with at most one file may be a mkdir(2) lock, which another node is about to remove.
-bool is_worth_a_lease(const Attributes& found) {
-  return S_ISDIR(found.mode) && (found.nlink > 2 || found.entries > 3);
+template <class Map, class Key>
+auto values_at(const Map& map, const Key& key) {
+  const auto [first, last] = map.equal_range(key);
+  return std::ranges::to<std::vector>(std::ranges::subrange(first, last) | std::views::values);
+}
+
+template <class Map, class Key>
+void erase_value(Map& map, const Key& key, const typename Map::mapped_type& value) {
+  const auto [first, last] = map.equal_range(key);
+  const auto found = std::find_if(first, last, [&value](const auto& entry) { return entry.second == value; });
+  CHECK_INVARIANT(found != last);
+  map.erase(found);
 }
 }  // namespace
 
-DentryLeases::DentryLeases(CacheContext& context)
-    : context_(context), most_(context.cache_bytes / kCacheBytesPerLease), watch_(context.executor) {}
+DentryLeases::DentryLeases(KernelCaches& caches, CacheContext& context)
+    : caches_(caches), context_(context), replies_(context) {}
 
-std::uint64_t DentryLeases::grant(BlockNo directory, std::string_view name, const Attributes& found,
-                                  std::uint32_t thread) {
-  if (!is_worth_a_lease(found)) return 0;
-  const Time now = context_.executor.recent();
-  forget_expired(now);
-  // A thread outside this process's PID namespace has the ID 0, so its lease could never be seen to start.
-  const bool refused =
-      thread == 0 || count_ >= most_ || in_doubt(directory) || name == "." || name == ".." || is_contended(directory);
-  // An earlier lease of the name stays on record, since the kernel may discard this reply.
-  if (refused) return 0;
-  Names& names = directories_[directory].names;
-  auto place = names.lower_bound(name);
-  if (place == names.end() || place->first != name) {
-    place = names.emplace_hint(place, name, Lease{});
-    ++count_;
-  }
-  Lease& lease = place->second;
-  start_applied(lease);
-  lease.inode = found.inode;
-  lease.number = ++numbers_;
-  lease.unapplied.push_back(applying_[thread] = {.thread = thread, .number = lease.number, .prepared = now});
-  context_.ledger.note_lease(thread, directory, name, found.inode);
-  if (watch_.running() == 0) watch_.spawn(watch_threads());
-  return kLease.count();
+DentryLeases::Directory* DentryLeases::find(BlockNo directory) const {
+  const auto found = directories_.find(directory);
+  return found != directories_.end() ? found->second.get() : nullptr;
 }
 
-void DentryLeases::heard_from(std::uint32_t thread) {
-  const auto proved = applying_.extract(thread);
-  context_.ledger.drop_leases(thread);
-  if (proved && context_.executor.now() > proved.mapped().prepared + kPromptProof)
-    applied_late_.insert(proved.mapped().number);
+std::vector<DentryLeases::LeaseRef> DentryLeases::leases_of(Name name) const {
+  const Directory* directory = find(name.directory);
+  return directory != nullptr ? values_at(directory->leases, name.name) : std::vector<LeaseRef>();
 }
 
-void DentryLeases::start_applied(Lease& lease) const {
-  for (auto reply = lease.unapplied.begin(); reply != lease.unapplied.end();) {
-    if (const auto found = applying_.find(reply->thread);
-        found != applying_.end() && found->second.number == reply->number) {
-      ++reply;
-      continue;
+std::vector<DentryLeases::LeaseRef> DentryLeases::leases_of(BlockNo inode) const {
+  return values_at(by_inode_, inode);
+}
+
+DentryLeases::LeaseRef DentryLeases::find_or_add(Name name, BlockNo inode) {
+  for (const LeaseRef& lease : leases_of(name))
+    if (lease->inode == inode) return lease;
+  DirectoryRef& directory = directories_[name.directory];
+  if (!directory) directory = std::make_shared<Directory>(context_.executor, name.directory);
+  const std::uint64_t formal_number = context_.references.formal_number(context_.filesystem, inode);
+  auto lease = std::make_shared<Lease>(
+      Lease{.directory = name.directory,
+            .name = std::string(name.name),
+            .inode = inode,
+            .generation = static_cast<std::uint32_t>(context_.references.generation_of(inode, formal_number)),
+            .record = context_.ledger.note_lasting_lease(name.directory, name.name, inode)});
+  directory->leases.emplace(lease->name, lease);
+  by_inode_.emplace(inode, lease);
+  return lease;
+}
+
+bool DentryLeases::has_unapplied_replies(Lease& lease) const {
+  std::erase_if(lease.replies, [this](Reply reply) { return replies_.is_applied(reply); });
+  return !lease.replies.empty();
+}
+
+void DentryLeases::expect(Lease& lease, Reply reply) {
+  if (has_unapplied_replies(lease) && std::ranges::contains(lease.replies, reply.number, &Reply::number)) return;
+  lease.replies.push_back(reply);
+  if (reply.thread != 0) context_.ledger.note_lease(reply.thread, lease.directory, lease.name, lease.inode);
+}
+
+/// A reply that revalidates a dentry sets its timeout wherever the dentry has been moved to (fuse_dentry_revalidate()).
+void DentryLeases::inherit(Lease& heir, const Lease& from) {
+  for (const Reply reply : from.replies)
+    if (!replies_.is_applied(reply)) expect(heir, reply);
+}
+
+bool DentryLeases::grant(Name name, const Attributes& found, std::uint32_t thread) {
+  // A scan uses each name once, so the LOOKUP that makes the inode known gives no lease.
+  KnownToKernel* known = caches_.find(found.inode);
+  if (known == nullptr || name.name == "." || name.name == "..") return false;
+  Directory* directory = find(name.directory);
+  if (directory != nullptr) drop_applied_removal(*directory);
+  // The thread may have stalled before it sent this LOOKUP, while its dentry was moved and the name came back.
+  const bool may_have_moved = context_.filesystem->inodes().peek(found.inode)->has_left_name(name.directory, name.name);
+  const bool may_grant =
+      context_.grants_leases && context_.control.reaches_mount() && !is_suspended_ && thread != 0 && !may_have_moved;
+  // A directory has one dentry, which this reply moves here with its lease (d_splice_alias()).
+  const std::vector<LeaseRef> earlier = S_ISDIR(found.mode) ? leases_of(found.inode) : std::vector<LeaseRef>();
+  const bool is_on_record = std::ranges::contains(leases_of(name), found.inode, &Lease::inode);
+  if (earlier.empty() && !is_on_record) {
+    const bool is_full = by_inode_.size() >= context_.cache_bytes / kCacheBytesPerLease ||
+                         (directory != nullptr && directory->leases.size() >= kMostLeasesInDirectory);
+    if (!may_grant || is_full) return false;
+    if (known->lookups_before_lease != 0) {
+      --known->lookups_before_lease;
+      return false;
     }
-    const Time applied_by =
-        applied_late_.contains(reply->number) ? context_.executor.now() : reply->prepared + kPromptProof;
-    lease.until = std::max(lease.until, applied_by + kLeaseWithRounding);
-    reply = lease.unapplied.erase(reply);
   }
+  const LeaseRef lease = find_or_add(name, found.inode);
+  const bool is_removed = directory != nullptr && std::ranges::contains(directory->removal.leases, lease);
+  const bool grants = may_grant && lease->state == State::valid && !is_removed;
+  bool moves_dentry = false;
+  for (const LeaseRef& elsewhere : earlier) {
+    if (elsewhere == lease) continue;
+    moves_dentry = true;
+    inherit(*lease, *elsewhere);
+  }
+  if (grants || moves_dentry) expect(*lease, replies_.expect(thread));
+  if (grants) lease->permissions = permissions_of(found);
+  return grants;
 }
 
-/// A lease starts no earlier than its thread is seen elsewhere, so an idle node must look too.
-Task<void> DentryLeases::watch_threads() {
-  while (!applying_.empty()) {
-    co_await context_.executor.sleep_for(kBetweenSweeps);
-    co_await look_for_threads();
-    // Only a sweep starts the leases of those threads.
-    forget_expired(next_sweep_);
-  }
-}
-
-Task<void> DentryLeases::look_for_threads() {
-  if (applying_.empty()) co_return;
-  const std::uint64_t last_reply = numbers_;
-  std::vector<std::uint32_t> threads;
-  threads.reserve(applying_.size());
-  for (const auto& [thread, reply] : applying_)
-    threads.push_back(thread);
-  const std::vector<std::uint32_t> elsewhere = co_await context_.control.find_elsewhere(std::move(threads));
-  for (const std::uint32_t thread : elsewhere) {
-    const auto found = applying_.find(thread);
-    // The thread may have got another lease after it was seen.
-    if (found == applying_.end() || found->second.number > last_reply) continue;
-    applied_late_.insert(found->second.number);
-    context_.ledger.drop_leases(thread);
-    applying_.erase(found);
-  }
-}
-
-void DentryLeases::forget_expired(Time now) {
-  if (now < next_sweep_) return;
-  now = context_.executor.now();
-  next_sweep_ = now + kBetweenSweeps;
-  count_ = 0;
-  for (auto& [address, directory] : directories_) {
-    for (auto entry = directory.names.begin(); entry != directory.names.end();) {
-      start_applied(entry->second);
-      const bool expired = entry->second.unapplied.empty() && entry->second.until < now;
-      entry = expired ? directory.names.erase(entry) : std::next(entry);
+void DentryLeases::removed(const fuse_in_header& request, std::initializer_list<Name> names) {
+  // The thread holds these directories' locks, so their previous changes are applied.
+  for (const Name& name : names)
+    if (Directory* directory = find(name.directory))
+      for (const LeaseRef& lease : std::exchange(directory->removal, {}).leases)
+        end(lease);
+  for (const Name& name : names) {
+    for (const LeaseRef& lease : leases_of(name)) {
+      Removal& removal = find(name.directory)->removal;
+      removal.request = request.unique;
+      removal.reply = replies_.expect(request.pid);
+      removal.leases.push_back(lease);
     }
-    count_ += directory.names.size();
   }
-  std::erase_if(directories_, [](const auto& entry) { return entry.second.names.empty(); });
-  applied_late_.clear();
-  std::erase_if(contended_until_, [now](const auto& entry) { return entry.second < now; });
 }
 
-DentryLeases::Names::node_type DentryLeases::take(BlockNo directory, std::string_view name) {
-  const auto known = directories_.find(directory);
-  if (known == directories_.end()) return {};
-  Names& names = known->second.names;
-  const auto found = names.find(name);
-  return found != names.end() ? names.extract(found) : Names::node_type();
-}
-
-void DentryLeases::put(BlockNo directory, const std::string& name, Lease lease) {
-  start_applied(lease);
-  for (const Reply& reply : lease.unapplied)
-    context_.ledger.note_lease(reply.thread, directory, name, lease.inode);
-  directories_[directory].names.emplace(name, std::move(lease));
-}
-
-void DentryLeases::moved(BlockNo from, const std::string& old_name, BlockNo to, const std::string& new_name,
-                         bool exchange) {
-  const Names::node_type source = take(from, old_name);
-  const Names::node_type target = take(to, new_name);
-  if (source) put(to, new_name, source.mapped());
-  if (target && exchange) put(from, old_name, target.mapped());
-  if (!in_doubt(from) && !in_doubt(to)) return;
-  doubt(from);
-  doubt(to);
-}
-
-void DentryLeases::revoke(const std::function<bool(BlockNo)>& is_obsolete) {
-  for (auto& [address, directory] : directories_)
-    for (auto& [name, lease] : directory.names)
-      if (is_obsolete(lease.inode)) lease.inode = kObsolete;
-}
-
-void DentryLeases::doubt(BlockNo directory) {
-  contended_until_[directory] = context_.executor.recent() + kContention;
-  if (const auto known = directories_.find(directory); known != directories_.end()) known->second.doubt = ++numbers_;
-}
-
-void DentryLeases::doubt_all() {
-  for (auto& [address, directory] : directories_)
-    directory.doubt = ++numbers_;
-}
-
-bool DentryLeases::in_doubt(BlockNo directory) const {
-  const auto known = directories_.find(directory);
-  return known != directories_.end() && known->second.doubt != 0;
-}
-
-bool DentryLeases::is_contended(BlockNo directory) const {
-  const auto contended = contended_until_.find(directory);
-  return contended != contended_until_.end() && context_.executor.recent() < contended->second;
-}
-
-Task<Result<>> DentryLeases::confirm(BlockNo directory, std::uint32_t thread) {
-  const WaitScope waiting(WaitKind::locks);
-  Executor& executor = context_.executor;
-  forget_expired(executor.recent());
-  if (!in_doubt(directory)) co_return Result<>{};
-  // umount(8) looks at the root, and must not wait for a dead node that holds its glock.
-  if (directory == context_.filesystem->root() && !co_await context_.filesystem->recovery_work().is_root_available()) {
-    co_await executor.sleep_for(kLeaseWithRounding);
-    co_return Result<>{};
+Task<void> DentryLeases::moved(std::uint32_t thread, Name from, Name to, bool exchange) {
+  std::vector<std::pair<Name, Name>> moves{{from, to}};
+  if (exchange) moves.emplace_back(to, from);
+  // The name may have meant another inode by now. A walk that has passed the gate must not find the old one at the
+  // new name. If this fails, the new name's lease is revoked from the start.
+  for (const auto& [source, target] : moves)
+    if (std::ranges::contains(leases_of(source), State::revoked, &Lease::state))
+      static_cast<void>(co_await pass_gate(source.directory, thread));
+  std::vector<std::pair<LeaseRef, Name>> moving;
+  for (const auto& [source, target] : moves)
+    for (const LeaseRef& lease : leases_of(source))
+      moving.emplace_back(lease, target);
+  for (const auto& [lease, target] : moving) {
+    const LeaseRef heir = find_or_add(target, lease->inode);
+    std::erase(find(target.directory)->removal.leases, heir);
+    heir->generation = lease->generation;
+    heir->permissions = lease->permissions;
+    inherit(*heir, *lease);
+    expect(*heir, replies_.expect(thread));
+    if (lease->state == State::revoked) revoke(*heir);
   }
-  CO_TRY(Directory changed, co_await find_changed(directory));
-  if (std::ranges::any_of(changed.names, [](const auto& entry) { return !entry.second.unapplied.empty(); }))
-    co_await look_for_threads();
-  const Time now = executor.now();
-  Time expired = now + kLeastWait;
-  bool all_started = true;
-  for (auto& [name, lease] : changed.names) {
-    // A sweep may have dropped the record of a late proof since this copy was made.
-    for (const Reply& reply : lease.unapplied)
-      applied_late_.insert(reply.number);
-    start_applied(lease);
-    all_started &= lease.unapplied.empty();
-    expired = std::max(expired, lease.unapplied.empty() ? lease.until : now + kLeaseWithRounding);
-  }
-  const auto done = std::make_shared<Event>(executor);
-  context_.spawn(invalidate(directory, std::move(changed), done));
-  for (Duration wait = kFirstLookAtThread; now + wait < expired; wait *= 4) {
-    if (co_await done->wait_until(now + wait)) break;
-    // While the directory is in doubt the kernel does not cache this reply, so its next walk asks again.
-    if (co_await context_.control.checks_to_change(thread)) co_return Result<>{};
-  }
-  if (!co_await done->wait_until(expired) && !all_started) co_return fail(ESTALE);
-  co_return Result<>{};
 }
 
-Task<Result<DentryLeases::Directory>> DentryLeases::find_changed(BlockNo directory) {
-  Filesystem& filesystem = *context_.filesystem;
-  CO_TRY(const InodeHold held, filesystem.operations().inodes.hold(directory));
-  CO_TRY(const LockedInode locked, co_await filesystem.operations().inodes.lock(held, GlockMode::shared));
-  Directory changed = directories_[directory];
-  if (!locked.is_directory() || locked.dinode().nlink == 0) co_return changed;
-  for (auto entry = changed.names.begin(); entry != changed.names.end();) {
-    const auto found = co_await filesystem.directories().lookup(locked, entry->first);
-    if (!found && found.error().code() != ENOENT) co_return std::unexpected(found.error());
-    const bool same = (found ? found->address : BlockNo(0)) == entry->second.inode;
-    entry = same ? changed.names.erase(entry) : std::next(entry);
-  }
-  co_return changed;
+void DentryLeases::failed(BlockNo directory, std::uint64_t request) {
+  Directory* known = find(directory);
+  if (known == nullptr || known->removal.request != request) return;
+  for (const LeaseRef& lease : std::exchange(known->removal, {}).leases)
+    revoke(*lease);
 }
 
-Task<void> DentryLeases::invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done) {
-  std::vector<std::string> names;
-  names.reserve(changed.names.size());
-  for (const auto& [name, lease] : changed.names)
-    names.push_back(name);
-  if (!names.empty())
-    co_await context_.control.invalidate_entries(context_.numbers.to_node(directory), std::move(names));
-  Directory& known = directories_[directory];
-  for (const auto& [name, lease] : changed.names)
-    if (const auto found = known.names.find(name); found != known.names.end() && found->second.number == lease.number)
-      known.names.erase(found);
-  if (known.doubt == changed.doubt) known.doubt = 0;
-  done->set();
+void DentryLeases::drop_applied_removal(Directory& directory) {
+  if (!replies_.is_applied(directory.removal.reply)) return;
+  for (const LeaseRef& lease : std::exchange(directory.removal, {}).leases)
+    end(lease);
+}
+
+void DentryLeases::before_demotion(BlockNo inode, bool may_change) {
+  // Another node could see that a name is gone, while a process here still finds it.
+  if (Directory* directory = find(inode)) {
+    drop_applied_removal(*directory);
+    for (const LeaseRef& lease : directory->removal.leases)
+      revoke(*lease);
+  }
+  if (!may_change) return;
+  const std::vector<LeaseRef> leases = leases_of(inode);
+  for (const LeaseRef& lease : leases)
+    revoke(*lease);
+  if (KnownToKernel* known = caches_.find(inode))
+    known->lookups_before_lease =
+        std::max<std::uint8_t>(known->lookups_before_lease, leases.empty() ? 1 : kLookupsAfterRevocation);
+}
+
+void DentryLeases::revoke_all() {
+  for (const auto& [inode, lease] : by_inode_)
+    revoke(*lease);
+}
+
+void DentryLeases::revoke(Lease& lease) {
+  if (lease.state != State::valid) return;
+  lease.state = State::revoked;
+  Directory& directory = *find(lease.directory);
+  // No reply lets the kernel cache the attributes of a closed directory.
+  if (directory.revocations++ == directory.settled)
+    context_.channel.invalidate_attributes(context_.numbers.to_node(lease.directory));
+}
+
+// NOLINTNEXTLINE(performance-unnecessary-value-param): the caller's reference may be the entry that is erased
+void DentryLeases::end(LeaseRef lease) {
+  if (std::exchange(lease->state, State::ended) == State::ended) return;
+  Directory& directory = *find(lease->directory);
+  erase_value(directory.leases, lease->name, lease);
+  erase_value(by_inode_, lease->inode, lease);
+  context_.ledger.drop_leases(lease->record);
+  directory.changed.notify_all();
+}
+
+void DentryLeases::forget(BlockNo inode) {
+  if (const Directory* directory = find(inode)) {
+    while (!directory->leases.empty())
+      end(directory->leases.begin()->second);
+    directories_.erase(inode);
+  }
+  // The block has a new inode, but the kernel still has the dentries of the old one.
+  const bool stays = context_.references.has_retired(inode);
+  for (const LeaseRef& lease : leases_of(inode)) {
+    if (stays)
+      revoke(*lease);
+    else
+      end(lease);
+  }
+}
+
+bool DentryLeases::is_closed(BlockNo directory) const {
+  const Directory* known = find(directory);
+  return known != nullptr && known->settled != known->revocations;
+}
+
+Duration DentryLeases::attribute_timeout(BlockNo directory) const {
+  if (is_closed(directory) || context_.filesystem == nullptr) return {};
+  const Time start = context_.executor.now() + kTimeoutRounding;
+  return std::max(context_.filesystem->glocks().lock_space().owned_until(), start) - start;
 }
 
 }  // namespace corral

@@ -1,108 +1,144 @@
-/// The dentries that the kernel may use without asking, on a cluster mount.
+/// The dentries that the kernel may use without asking, on a cluster mount. "Dentries" in docs/internals/COHERENCE.md
+/// has the protocol, and docs/model/dentries.pml its model.
 ///
-/// Only existing directories get leases. Every other name costs a LOOKUP at each use, and never has to be invalidated.
+/// A lease has no timeout. It lasts while this node holds the glock of the inode that it names, because another node
+/// needs that glock to remove or rename the name, or to change the owner.
 ///
-/// The kernel invalidates a dentry only under its directory's lock (fuse_reverse_inval_entry()), which a thread may
-/// hold while it waits for the glock. But before the kernel uses any dentry it checks the search permission of the
-/// directory, and sends a GETATTR if the directory's attributes were invalidated (may_lookup(), fuse_permission()).
-/// Invalidating attributes never blocks. So the glock is demoted at once and the directory is *in doubt*. The next
-/// GETATTR waits until the leased names have been compared with the directory and those that changed are invalidated. A
-/// dentry that is still true is never invalidated, because that would detach what is mounted on it.
-///
-/// That GETATTR may itself come from under the directory's lock. It needs no invalidation if its thread is seen to
-/// check the permission for a change (KernelControl::checks_to_change()). Otherwise it waits until the leases of the
-/// changed names have expired. A lease starts when its thread applies the reply, which that thread's next request
-/// proves, or its being seen elsewhere (KernelControl::find_elsewhere()).
+/// The kernel has no way to end a lease without waiting. But before it uses any dentry it checks the search permission
+/// of the directory, and sends a GETATTR if the directory's attributes are invalid (may_lookup(), fuse_permission()).
+/// That request is the *gate*. A demotion only *revokes* the lease and invalidates those attributes, which never
+/// blocks. The gate then stays closed until the revoked leases have ended (dentry_gate.cpp).
 #pragma once
 
 #include <cstdint>
-#include <deque>
-#include <functional>
 #include <map>
 #include <memory>
+#include <optional>
+#include <set>
 #include <string>
 #include <string_view>
 #include <unordered_map>
-#include <unordered_set>
+#include <vector>
 
-#include <boost/container/small_vector.hpp>
-
-#include "fs/fuse/cache/cache_context.h"
+#include "fs/fuse/cache/applied_replies.h"
+#include "fs/fuse/state/known_to_kernel.h"
 
 namespace corral {
 
+class KernelCaches;
+
 class DentryLeases {
  public:
-  /// The kernel counts in jiffies and rounds up.
-  static constexpr Duration kLongestLease = std::chrono::milliseconds(2050);
+  struct Name {
+    BlockNo directory;
+    std::string_view name;
+  };
 
-  explicit DentryLeases(CacheContext& context);
+  DentryLeases(KernelCaches& caches, CacheContext& context);
   void save(SavedFront& saved) const;
   void restore(const SavedFront& saved);
 
-  /// Returns the dentry timeout in seconds for a reply to `thread`. It is called without suspending after the name was
-  /// read or made.
-  std::uint64_t grant(BlockNo directory, std::string_view name, const Attributes& found, std::uint32_t thread);
-  /// The thread has sent a synchronous request, so it has applied its earlier replies.
-  void heard_from(std::uint32_t thread);
-  /// This node has removed the name.
-  void removed(BlockNo directory, std::string_view name) { take(directory, name); }
-  /// This node has renamed it. The kernel keeps the dentry, with its timeout, under the new name (d_move()).
-  void moved(BlockNo from, const std::string& old_name, BlockNo to, const std::string& new_name, bool exchange);
-  /// The kernel's objects of these inodes are obsolete, so their dentries count as changed.
-  void revoke(const std::function<bool(BlockNo)>& is_obsolete);
+  /// Whether the reply to this thread's LOOKUP gives a lease. Call this without suspending after the inode was read.
+  bool grant(Name name, const Attributes& found, std::uint32_t thread);
+  void heard_from(std::uint32_t thread) { replies_.heard_from(thread); }
+  /// The request has removed or replaced these names. Their dentries stay until its thread has applied the reply.
+  void removed(const fuse_in_header& request, std::initializer_list<Name> names);
+  /// After removed(). The kernel keeps a dentry, with its lease, under the new name (d_move()).
+  Task<void> moved(std::uint32_t thread, Name from, Name to, bool exchange);
+  /// The request gets an error, so the kernel keeps the dentries of this directory even if the names are gone.
+  void failed(BlockNo directory, std::uint64_t request);
 
-  /// Other nodes may change the directory.
-  void doubt(BlockNo directory);
-  void doubt_all();
-  bool in_doubt(BlockNo directory) const;
-  /// For speed only: another node has just changed the directory, so caching its names would not pay.
-  bool is_contended(BlockNo directory) const;
-  /// Returns when the thread can use no dentry of the directory that was outdated before the call. Fails with ESTALE,
-  /// on which the kernel repeats the path walk, if that cannot be proved.
-  Task<Result<>> confirm(BlockNo directory, std::uint32_t thread);
+  /// Other nodes are about to see the inode, or with `may_change` to change it.
+  void before_demotion(BlockNo inode, bool may_change);
+  void revoke_all();
+  /// The kernel has evicted the inode, and with it the dentries that name it or lie in it.
+  void forget(BlockNo inode);
+
+  /// Whether the next walk through the directory must call pass_gate().
+  bool is_closed(BlockNo directory) const;
+  /// For a reply to GETATTR. It closes the gate before other nodes can take the locks of a crashed or paused process.
+  Duration attribute_timeout(BlockNo directory) const;
+  /// Returns when the leases that were revoked before the call have ended. If that needs the directory's lock, which
+  /// the thread may hold, it fails with ESTALE after a while. The kernel then releases the lock and repeats the call.
+  Task<Result<>> pass_gate(BlockNo directory, std::uint32_t thread);
+  /// KernelControl::revalidate() has sent a LOOKUP. Returns the inode for a reply that ends the lease, if one is due.
+  std::optional<BlockNo> note_own_lookup(Name name, KernelControl::Origin origin);
+
+  /// Ends all leases, and grants none until resume(). Fails if a lease is still in use.
+  Task<Result<>> suspend();
+  void resume() { is_suspended_ = false; }
 
  private:
-  /// No inode has this number.
-  static constexpr BlockNo kObsolete{~std::uint64_t{0}};
-
-  /// A reply that its thread may not have applied yet.
-  struct Reply {
-    std::uint32_t thread;
-    std::uint64_t number;
-    Time prepared;
+  using Reply = AppliedReplies::Reply;
+  enum class State : std::uint8_t {
+    valid,    ///< the node holds the inode's glock
+    revoked,  ///< the kernel may still use the dentry, and the gate is closed
+    ended,
   };
   struct Lease {
-    BlockNo inode;             ///< 0 for a negative dentry, which an upgrade from release 0.2.0 may bring
-    std::uint64_t number = 0;  ///< of the last reply
-    Time until{};              ///< for the replies that are known to be applied
-    boost::container::small_vector<Reply, 1> unapplied;
+    BlockNo directory;
+    std::string name;
+    BlockNo inode;
+    std::uint32_t generation = 0;
+    std::optional<Permissions> permissions{};  ///< those that the kernel is known to have had
+    std::vector<Reply> replies{};              ///< each may set the dentry's timeout, or bring the dentry here
+    std::uint64_t record = 0;                  ///< in the ledger
+    std::uint32_t renewals = 0;
+    State state = State::valid;
   };
-  using Names = std::map<std::string, Lease, std::less<>>;
+  using LeaseRef = std::shared_ptr<Lease>;
+  /// The last change of a directory's leased names. The kernel's lock admits only one at a time.
+  struct Removal {
+    std::uint64_t request = 0;
+    Reply reply{};
+    std::vector<LeaseRef> leases{};
+  };
+  /// A call of KernelControl::revalidate().
+  struct Walk {
+    BlockNo inode;
+    bool has_asked = false;  ///< it has sent a LOOKUP, after which the dentry has no lease
+  };
   struct Directory {
-    Names names;
-    std::uint64_t doubt = 0;  ///< the number of the last doubt, or 0
+    Directory(Executor& executor, BlockNo the_address) : address(the_address), changed(executor) {}
+    const BlockNo address;
+    std::multimap<std::string_view, LeaseRef> leases;  ///< a replaced name has two for a while
+    Removal removal;
+    std::uint64_t revocations = 0;
+    std::uint64_t settled = 0;  ///< the gate is open if this equals `revocations`
+    bool is_settling = false;
+    std::map<std::string, Walk, std::less<>> walks;
+    std::optional<Time> awaits_lock_since;
+    std::set<std::uint32_t> refused;  ///< the threads that have got ESTALE in this round
+    Signal changed;
   };
+  using DirectoryRef = std::shared_ptr<Directory>;
+  using Descriptors = std::shared_ptr<std::unique_ptr<KernelControl::Descriptors>>;
 
-  Task<Result<Directory>> find_changed(BlockNo directory);
-  Task<void> invalidate(BlockNo directory, Directory changed, std::shared_ptr<Event> done);
-  Names::node_type take(BlockNo directory, std::string_view name);
-  void put(BlockNo directory, const std::string& name, Lease lease);
-  void start_applied(Lease& lease) const;
-  Task<void> look_for_threads();
-  Task<void> watch_threads();
-  void forget_expired(Time now);
+  Directory* find(BlockNo directory) const;
+  std::vector<LeaseRef> leases_of(Name name) const;
+  std::vector<LeaseRef> leases_of(BlockNo inode) const;
+  LeaseRef find_or_add(Name name, BlockNo inode);
+  void expect(Lease& lease, Reply reply);
+  void inherit(Lease& heir, const Lease& from);
+  bool has_unapplied_replies(Lease& lease) const;
+  void drop_applied_removal(Directory& directory);
+  void revoke(Lease& lease);
+  void end(LeaseRef lease);
 
+  bool is_due(Directory& directory, const Lease& lease);
+  Task<void> settle(DirectoryRef directory);
+  Task<void> settle_one(DirectoryRef directory, LeaseRef lease, Descriptors descriptors);
+  Task<void> expire(DirectoryRef directory, LeaseRef lease, Descriptors descriptors);
+  Task<void> try_to_expire(DirectoryRef directory, LeaseRef lease, Descriptors descriptors);
+  Task<Result<bool>> renew(LeaseRef lease);
+  Task<void> invalidate(DirectoryRef directory, LeaseRef lease);
+
+  KernelCaches& caches_;
   CacheContext& context_;
-  std::unordered_map<BlockNo, Directory> directories_;
-  std::unordered_map<std::uint32_t, Reply> applying_;  ///< by thread, the reply after which it sent no request
-  std::unordered_set<std::uint64_t> applied_late_;     ///< since the last sweep: replies that were not proved promptly
-  std::unordered_map<BlockNo, Time> contended_until_;
-  const std::size_t most_;
-  std::size_t count_ = 0;  ///< at least the number of leases
-  std::uint64_t numbers_ = 0;
-  Time next_sweep_{};
-  Scope watch_;
+  AppliedReplies replies_;
+  std::unordered_map<BlockNo, DirectoryRef> directories_;
+  std::unordered_multimap<BlockNo, LeaseRef> by_inode_;
+  bool is_suspended_ = false;
 };
 
 }  // namespace corral

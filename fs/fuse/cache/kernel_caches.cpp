@@ -14,6 +14,7 @@ constexpr Duration kLongestPrunePause = std::chrono::seconds(30);
 constexpr std::uint64_t kForeverSeconds = 10ull * 365 * 24 * 3600;
 /// For speed only: after this time a GETATTR is replied to without i_size being settled, and is not cached.
 constexpr Duration kLongestPreparation = std::chrono::milliseconds(50);
+constexpr Duration kDirectoryContention = std::chrono::seconds(1);
 /// Bounds the helper threads of drop_all().
 constexpr std::uint64_t kMostFilesDropping = 256;
 
@@ -27,7 +28,7 @@ Task<void> drop_pages_in_turn(std::shared_ptr<CachedFile> file, Semaphore& turns
 KernelCaches::KernelCaches(Executor& executor, Channel& channel, KernelControl& control, KernelReferences& references,
                            Ledger& ledger, Filesystem* filesystem, const VolumeFacts& volume)
     : context_(executor, channel, control, references, ledger, filesystem, volume),
-      leases_(context_),
+      leases_(*this, context_),
       links_(context_),
       listings_(context_),
       shrinks_(context_) {
@@ -102,7 +103,7 @@ void KernelCaches::attach(Filesystem& filesystem) {
 Task<void> KernelCaches::drop_all() {
   if (!context_.shared || context_.channel.closed()) co_return;
   ++dropping_all_;
-  leases_.doubt_all();
+  leases_.revoke_all();
   std::vector<BlockNo> inodes;
   for (const auto& [inode, known] : known_)
     if (known->attributes || known->cached_end != 0) inodes.push_back(inode);
@@ -136,6 +137,11 @@ KnownToKernel* KernelCaches::find(BlockNo inode) const {
 bool KernelCaches::is_directory(BlockNo inode) const {
   const KnownToKernel* known = find(inode);
   return known != nullptr && S_ISDIR(known->permissions.mode);
+}
+
+bool KernelCaches::is_contended(BlockNo directory) const {
+  const KnownToKernel* known = find(directory);
+  return known != nullptr && context_.executor.recent() < known->contended_until;
 }
 
 std::shared_ptr<CachedFile> KernelCaches::active_file(BlockNo inode) const {
@@ -187,6 +193,7 @@ void KernelCaches::remove_handle(CachedFile& file) {
 }
 
 void KernelCaches::forget(BlockNo inode) {
+  leases_.forget(inode);
   links_.forget(inode);
   listings_.forget(inode);
   const auto found = known_.find(inode);
@@ -307,13 +314,15 @@ std::uint64_t KernelCaches::tell(Attributes& attributes, std::optional<std::uint
   return 0;
 }
 
-/// Records that the kernel is told attributes. Those that a pending write is about to change are not cached.
+/// Records that the kernel is told attributes. Those that a pending write is about to change are not cached. A gate
+/// opens only by a reply to GETATTR, with a timeout of its own.
 std::uint64_t KernelCaches::timeout(BlockNo inode) {
   KnownToKernel* known = find(inode);
   if (known == nullptr) return context_.shared ? 0 : kForeverSeconds;
   known->attributes = true;
   const std::shared_ptr<CachedFile> file = known->file.lock();
-  return (file && file->handles().pending_writes != 0) || leases_.in_doubt(inode) ? 0 : kForeverSeconds;
+  const bool is_gate = S_ISDIR(known->permissions.mode) && (context_.grants_leases || leases_.is_closed(inode));
+  return (file && file->handles().pending_writes != 0) || is_gate ? 0 : kForeverSeconds;
 }
 
 /// Returns false if the kernel must not cache the reply. stat(2) shows the reply's size even if the kernel discards it
@@ -349,6 +358,8 @@ void KernelCaches::note_created(const Attributes& attributes, BlockNo directory)
   known->size.will_instantiate(attributes.size_bytes);
   known->permissions = permissions_of(attributes);
   if (S_ISREG(attributes.mode)) known->created_in = directory;
+  // A temporary file is looked up once, to be renamed or removed.
+  known->lookups_before_lease = S_ISDIR(attributes.mode) ? 0 : 1;
 }
 
 std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, Stamp read_at) {
@@ -358,9 +369,16 @@ std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, S
   return !context_.shared || (context_.recent_kernel && read_at == now()) ? seconds : 0;
 }
 
-std::uint64_t KernelCaches::tell_name(BlockNo directory, std::string_view name, const Attributes& found,
-                                      std::uint32_t thread) {
-  return context_.shared ? leases_.grant(directory, name, found, thread) : kForeverSeconds;
+std::uint64_t KernelCaches::name_timeout() const {
+  return context_.shared ? 0 : kForeverSeconds;
+}
+
+std::uint64_t KernelCaches::tell_name(DentryLeases::Name name, const Attributes& found, std::uint32_t thread) {
+  return !context_.shared || leases_.grant(name, found, thread) ? kForeverSeconds : 0;
+}
+
+void KernelCaches::tell_xattr(BlockNo inode) {
+  if (KnownToKernel* known = find(inode)) known->attributes = true;
 }
 
 /// A reply that makes the kernel know the inode may not be applied yet. The kernel then either comes to know the inode,
@@ -394,11 +412,13 @@ Task<void> KernelCaches::count_demotion(Glock& glock, GlockMode to) {
 
 Task<void> KernelCaches::before_demotion(Glock& glock, GlockMode to) {
   const BlockNo inode(glock.name().number);
-  const KnownToKernel* known = find(inode);
+  KnownToKernel* known = find(inode);
+  if (glock.name().type == GlockType::inode) leases_.before_demotion(inode, to == GlockMode::unlocked);
   if (known == nullptr) co_return;
   if (glock.name().type != GlockType::data) {
     if (const std::shared_ptr<CachedFile> active = known->file.lock()) active->note_inode_glock_demoted();
-    if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode)) leases_.doubt(inode);
+    if (to == GlockMode::unlocked && S_ISDIR(known->permissions.mode))
+      known->contended_until = context_.executor.recent() + kDirectoryContention;
     if (to == GlockMode::unlocked && known->attributes) co_await invalidate_attributes(inode, &glock);
     if (to == GlockMode::unlocked && listings_.contains(inode)) co_await listings_.invalidate(inode);
   } else if (S_ISREG(known->permissions.mode)) {

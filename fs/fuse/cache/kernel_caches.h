@@ -5,7 +5,7 @@
 /// |---|---|---|
 /// | attributes | the node holds the inode glock | tell() |
 /// | i_nlink | the same; the kernel also counts removals itself | link_counts.h |
-/// | dentries of directories | their lease lasts and their directory is not in doubt | dentry_leases.h |
+/// | dentries | the node holds the glock of the inode that they name | dentry_leases.h |
 /// | listings | the node holds the directory's glock | listings.h |
 /// | pages | the node holds the data glock | cached_file.h, page_cache.h |
 /// | i_size of an open file | always: other nodes push their changes | size_sync.h, shrinks.h |
@@ -37,8 +37,12 @@ class KernelCaches final : public PeerListener {
 
   CacheContext& context() { return context_; }
   const CacheContext& context() const { return context_; }
+  /// Null if the kernel was told nothing of the inode.
+  KnownToKernel* find(BlockNo inode) const;
   /// False if the kernel was told nothing of the inode.
   bool is_directory(BlockNo inode) const;
+  /// For speed only: another node has just changed the directory, so caching its listing would not pay.
+  bool is_contended(BlockNo directory) const;
   bool shared() const { return context_.shared; }
   bool tracks_files() const { return context_.tracks_files; }
   DentryLeases& leases() { return leases_; }
@@ -96,15 +100,19 @@ class KernelCaches final : public PeerListener {
   /// Before tell_unconditionally(), for an inode that the kernel does not know yet.
   void note_created(const Attributes& attributes, BlockNo directory);
   bool is_known(BlockNo inode) const { return known_.contains(inode); }
-  /// Returns the dentry timeout in seconds. `found` is empty for a negative dentry. See DentryLeases::grant().
-  std::uint64_t tell_name(BlockNo directory, std::string_view name, const Attributes& found, std::uint32_t thread);
+  /// The dentry timeout in seconds for every reply but that to a LOOKUP which has found an inode.
+  std::uint64_t name_timeout() const;
+  /// The same for that LOOKUP. See DentryLeases::grant().
+  std::uint64_t tell_name(DentryLeases::Name name, const Attributes& found, std::uint32_t thread);
+  /// The kernel is told the value of an extended attribute. It caches ACLs until their inode's attributes are
+  /// invalidated, even if those are invalid now.
+  void tell_xattr(BlockNo inode);
 
   void noticed(NodeSet sender, const FileNotice& notice, Acknowledge acknowledge) override;
   void notices_missed(NodeSet gone) override;
 
  private:
   void listen(bool listening);
-  KnownToKernel* find(BlockNo inode) const;
   Task<void> repeat_prunes();
   bool evict_idle(BlockNo inode);
   bool tell_size(Attributes& attributes, std::optional<std::uint64_t> i_size);

@@ -76,37 +76,6 @@ bool sleeps_outside_fuse(std::uint32_t thread) {
          interruptible_sleep(thread) == sleep;
 }
 
-bool checks_to_change(std::uint32_t thread) {
-  if (thread == 0 || is_in_exec(thread)) return false;
-  const std::ifstream file(fmt::format("/proc/{}/stack", thread));
-  std::ostringstream stack;
-  stack << file.rdbuf();
-  return is_check_to_change(stack.str());
-}
-
-/// The callers of inode_permission() in fs/namei.c that hold the lock, and the functions into which they may be
-/// inlined. A path walk checks from may_lookup() or lookup_one_common(). An unknown name costs only time.
-///
-/// path_openat() may also stand for may_open(), which holds no lock but is the last step of its walk. The trial at
-/// mount shows that it does not stand for may_lookup().
-bool is_check_to_change(std::string_view stack) {
-  static constexpr auto kChanges = std::to_array<std::string_view>(
-      {"may_create", "may_delete", "may_o_create", "lookup_open", "path_openat", "vfs_create", "vfs_link", "vfs_mkdir",
-       "vfs_mknod", "vfs_rename", "vfs_rmdir", "vfs_symlink", "vfs_unlink"});
-  bool checks = false;
-  for (const auto line : std::views::split(stack, '\n')) {
-    // A frame is "[<0>] function.suffix+offset/size [module]".
-    std::string_view function(line);
-    function.remove_prefix(std::min(function.size(), function.find(' ') + 1));
-    function = function.substr(0, function.find_first_of(".+"));
-    if (function.ends_with("_permission"))
-      checks = true;
-    else if (checks)
-      return std::ranges::any_of(kChanges, [function](std::string_view name) { return function.starts_with(name); });
-  }
-  return false;
-}
-
 /// Neither file waits for an exec(2). The first field of schedstat is in nanoseconds (proc_pid_schedstat()).
 std::optional<std::chrono::nanoseconds> cpu_time_if_runnable(std::uint32_t thread) {
   if (!process_status(std::to_string(thread)).contains("\nState:\tR")) return std::nullopt;

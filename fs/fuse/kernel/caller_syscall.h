@@ -24,14 +24,6 @@ bool sleeps_outside_fuse(std::uint32_t thread);
 /// The same check on the contents of /proc/THREAD/wchan and /proc/THREAD/syscall. The second may be unreadable.
 bool is_wait_outside_fuse(std::string_view function, std::string_view call);
 
-/// Whether the thread's pending GETATTR is the permission check of a change, such as a create or rename. That check
-/// runs under the directory's lock, and is followed by no use of a cached dentry. Reads /proc/THREAD/stack, which needs
-/// CAP_SYS_ADMIN, and returns false if that does not tell. The event loop must not call it.
-bool checks_to_change(std::uint32_t thread);
-
-/// The same check on the contents of that file.
-bool is_check_to_change(std::string_view stack);
-
 /// Reads four bytes of the process's memory. Returns nullopt if the address is unmapped or inaccessible.
 std::optional<std::uint32_t> read_memory(std::uint32_t thread, std::uint64_t address);
 

@@ -79,12 +79,7 @@ class TrialCaller {
     return size(AT_STATX_DONT_SYNC) == board_.size;
   }
   bool discards_outdated_reply() {
-    const std::uint64_t before = board_.size--;
-    board_.invalidates_before_reply = true;
-    size(AT_STATX_FORCE_SYNC);
-    board_.invalidates_before_reply = false;
-    board_.size = before;
-    return size(AT_STATX_DONT_SYNC) == before;
+    return discards_reply([this] { size(AT_STATX_FORCE_SYNC); });
   }
   bool sends_barrier() {
     const std::array<timespec, 2> times{{{.tv_sec = 0, .tv_nsec = 0}, {.tv_sec = 0, .tv_nsec = UTIME_OMIT}}};
@@ -104,13 +99,19 @@ class TrialCaller {
     notify(Notification::root_attributes);
     board_.inspects_caller = true;
     stat_name("d");
-    // The walk of open(2) must have a frame of its own above path_openat(). See is_check_to_change().
-    for (const int flags : {O_RDONLY, O_PATH}) {
-      notify(Notification::root_attributes);
-      const FileDescriptor none(openat(root_, "absent", flags | O_CLOEXEC));
-    }
     board_.inspects_caller = false;
     return !board_.misjudged_caller;
+  }
+  bool expires_dentry() {
+    stat_name("d");
+    notify(Notification::root_attributes);
+    board_.refuses_walk = board_.expires_dentry = true;
+    const bool has_asked = causes(FUSE_LOOKUP, [this] { stat_name("d"); });
+    board_.refuses_walk = board_.expires_dentry = false;
+    return has_asked && causes(FUSE_LOOKUP, [this] { stat_name("d"); });
+  }
+  bool discards_outdated_entry() {
+    return discards_reply([this] { stat_name("f"); });
   }
   bool invalidates_dentry() {
     stat_name("d");
@@ -172,6 +173,15 @@ class TrialCaller {
     call();
     return board_.requests[opcode] != before;
   }
+  template <class Call>
+  bool discards_reply(Call call) {
+    const std::uint64_t before = board_.size--;
+    board_.invalidates_before_reply = true;
+    call();
+    board_.invalidates_before_reply = false;
+    board_.size = before;
+    return size(AT_STATX_DONT_SYNC) == before;
+  }
   void stat_name(const char* name) const {
     struct statx found{};
     statx(root_, name, AT_STATX_DONT_SYNC, STATX_TYPE, &found);
@@ -221,6 +231,9 @@ constexpr auto kTests = std::to_array<Test>({
     {&TrialCaller::passes_directory_lock, {"takes no directory lock for NOTIFY_INVAL_ENTRY", Fallback::own_barrier}},
     {&TrialCaller::checks_permission, {"walks a directory without valid attributes", Fallback::no_leases}},
     {&TrialCaller::shows_path_walk, {"shows a path walk in /proc as another call", Fallback::no_leases}},
+    {&TrialCaller::expires_dentry, {"does not revalidate a dentry after ESTALE", Fallback::no_leases}},
+    {&TrialCaller::discards_outdated_entry,
+     {"applies a LOOKUP's attributes after an invalidation", Fallback::no_leases}},
     {&TrialCaller::invalidates_dentry, {"keeps a dentry after NOTIFY_INVAL_ENTRY", Fallback::no_leases}},
     {&TrialCaller::awaits_write_back,
      {"calls a page clean before its write-back has ended", Fallback::older_kernel},
@@ -290,7 +303,7 @@ std::string_view describe(Fallback fallback) {
   switch (fallback) {
     case Fallback::no_leases:
     case Fallback::own_barrier:
-      return "each use of a directory costs a LOOKUP";
+      return "each use of a name costs a LOOKUP";
     case Fallback::older_kernel:
       return "pages and attributes are handled as for Linux 6.12, which is slower";
     case Fallback::no_copy_range:

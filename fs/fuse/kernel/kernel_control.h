@@ -94,6 +94,11 @@ class KernelControl {
   /// counts as success. Fails with EROFS if the superblock is read-only.
   virtual Task<Result<>> lock_inode(Target target) = 0;
   static constexpr int kBarrierReply = EDOM;
+  /// Walks `name` in a directory whose attributes are invalid, and holds the dentry. If that needed no LOOKUP and names
+  /// `inode`, it walks again as Origin::stale_walk. That walk's GETATTR gets ESTALE, so the kernel repeats the walk
+  /// with LOOKUP_REVAL (filename_lookup()), and sends a LOOKUP whatever the dentry's timeout. Returns true if the
+  /// dentry names another inode. It waits for the directory's lock only if there is no dentry (lookup_slow()).
+  virtual Task<Result<bool>> revalidate(Target directory, std::string name, std::uint64_t inode) = 0;
 
   /// The calls below need the file to be open, and an open may wait for what the caller holds: IMA takes the inode lock
   /// (process_measurement()), and an on-access scanner reads the file first. So an operation calls this before it takes
@@ -132,8 +137,10 @@ class KernelControl {
   /// Whether any of the calls above is in flight.
   virtual bool is_calling() const { return false; }
   /// Which of the calls above has caused a request with this thread ID.
-  enum class Origin { application, refresh, lock_inode, other_call };
+  enum class Origin { application, refresh, lock_inode, stale_walk, repeated_walk, other_call };
   virtual Origin origin(std::uint32_t thread) const = 0;
+  /// The stale walk of this thread gets its ESTALE, and is the repeated walk from now on.
+  virtual void note_repeated_walk(std::uint32_t /*thread*/) {}
   /// Other threads of the server's process also look at the mount, for example through /proc.
   virtual bool is_in_this_process(std::uint32_t /*thread*/) const { return false; }
   /// The server has begun or ended its work on a request of one of the calls above.
@@ -141,8 +148,6 @@ class KernelControl {
   /// Those threads that have certainly left the system calls of their earlier requests: they have exited, or were seen
   /// asleep in another call.
   virtual Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) = 0;
-  /// See checks_to_change() in caller_syscall.h.
-  virtual Task<bool> checks_to_change(std::uint32_t /*thread*/) { co_return false; }
   /// Some bytes of a buffered WRITE whose thread waits for the reply. The ranges are offsets in the file.
   struct WritePart {
     std::uint32_t thread = 0;

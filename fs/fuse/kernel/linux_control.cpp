@@ -127,6 +127,7 @@ LinuxControl::LinuxControl(EventLoop& loop, const std::shared_ptr<const FuseDevi
       notifiers_(loop, kCallThreads, &fuse_device_.starter()),
       peeks_(loop, kPeekThreads, &descriptors_.starter()),
       barriers_(loop, kCallThreads, &descriptors_.starter()),
+      walks_(loop, kCallThreads, &descriptors_.starter()),
       others_(loop, kCallThreads, &descriptors_.starter()),
       closer_(loop, {.stack_bytes = kCallThreads.stack_bytes}, &descriptors_.starter()),
       opening_(loop.executor()) {}
@@ -472,6 +473,20 @@ Task<Result<>> LinuxControl::lock_inode(Target target) {
   });
 }
 
+/// A failed walk is no error, because the server refuses the LOOKUPs that it does not need.
+Task<Result<bool>> LinuxControl::revalidate(Target directory, std::string name, std::uint64_t inode) {
+  return with_file<bool>(walks_, directory, O_PATH, [mount = mount_, name = std::move(name), inode](int parent) {
+    constexpr int kUnchanged = AT_SYMLINK_NOFOLLOW | AT_STATX_DONT_SYNC;
+    const FileDescriptor held(openat(parent, name.c_str(), O_PATH | O_NOFOLLOW | O_CLOEXEC));
+    struct statx found{};
+    if (!held || statx(held.get(), "", AT_EMPTY_PATH | kUnchanged, STATX_INO, &found) != 0) return false;
+    if (found.stx_ino != inode) return true;
+    const OwnMount::Calling calling(*mount, Origin::stale_walk);
+    statx(parent, name.c_str(), kUnchanged, STATX_INO, &found);
+    return false;
+  });
+}
+
 Task<Result<>> LinuxControl::write_back(Target target, std::uint64_t end) {
   const auto length = static_cast<off_t>(end > std::uint64_t{INT64_MAX} ? 0 : end);
   return with_file<void>(others_, target, kKeptFile, [length](int file) {
@@ -564,11 +579,6 @@ Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::u
     return found;
   };
   co_return (co_await run<std::vector<std::uint32_t>>(others_, 0, look)).value_or(std::vector<std::uint32_t>());
-}
-
-Task<bool> LinuxControl::checks_to_change(std::uint32_t thread) {
-  const auto look = [thread](FileDescriptor&) { return corral::checks_to_change(thread); };
-  co_return (co_await run<bool>(others_, 0, look)).value_or(false);
 }
 
 Task<std::vector<std::byte>> LinuxControl::read_source(WritePart write) {

@@ -52,6 +52,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
   Task<Result<>> lock_inode(Target target) override;
+  Task<Result<bool>> revalidate(Target directory, std::string name, std::uint64_t inode) override;
   Task<void> open_ahead(Target target) override;
   Task<Result<>> write_back(Target target, std::uint64_t end) override;
   Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) override;
@@ -63,10 +64,10 @@ class LinuxControl final : public KernelControl {
   Task<Result<>> unblock_calls() override;
   bool is_calling() const override { return !calls_.empty(); }
   Origin origin(std::uint32_t thread) const override;
+  void note_repeated_walk(std::uint32_t thread) override { mount_->set_origin(thread, Origin::repeated_walk); }
   bool is_in_this_process(std::uint32_t thread) const override;
   void note_own_request(std::uint32_t thread, bool is_pending) override;
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
-  Task<bool> checks_to_change(std::uint32_t thread) override;
   Task<std::vector<std::byte>> read_source(WritePart write) override;
   Fate fate(std::uint32_t thread) const override;
   std::uint32_t process_of(std::uint32_t thread) const override;
@@ -131,6 +132,7 @@ class LinuxControl final : public KernelControl {
   HelperThreads notifiers_;
   HelperThreads peeks_;
   HelperThreads barriers_;
+  HelperThreads walks_;  ///< they may wait for a directory's lock, whose holder may need any other call
   HelperThreads others_;
   HelperThreads closer_;          ///< has one thread, so that the end of a call proves all earlier closes
   std::weak_ptr<KeptFile> root_;  ///< all Descriptors share it

@@ -103,6 +103,11 @@ OwnMount::Origin OwnMount::origin(std::uint32_t thread) {
   return found != origins_.end() ? found->second : Origin::application;
 }
 
+void OwnMount::set_origin(std::uint32_t thread, Origin origin) {
+  const std::lock_guard lock(origins_mutex_);
+  if (const auto found = origins_.find(thread); found != origins_.end()) found->second = origin;
+}
+
 OwnMount::Origin OwnMount::set_origin(Origin origin) {
   const auto thread = static_cast<std::uint32_t>(gettid());
   const std::lock_guard lock(origins_mutex_);

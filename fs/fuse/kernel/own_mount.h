@@ -4,7 +4,7 @@
 /// the superblock by its block device (get_tree_bdev() in fs/super.c), or from Linux 5.15 by its /dev/fuse descriptor
 /// (fuse_get_tree() in fs/fuse/inode.c). Files are found by handle, so no name is looked up, and /proc is not needed.
 ///
-/// Everything here may wait for a reply of the server, including the close of a descriptor. Only origin() is for the
+/// Everything here may wait for a reply of the server, including the close of a descriptor. Only origins are for the
 /// event loop's thread.
 #pragma once
 
@@ -78,6 +78,8 @@ class OwnMount {
     Origin before_;
   };
   Origin origin(std::uint32_t thread);
+  /// For a thread that is in a Calling and waits for a reply.
+  void set_origin(std::uint32_t thread, Origin origin);
 
   /// The descriptor of fsmount(2). Making it sends no request.
   Result<FileDescriptor> detached_mount();

@@ -140,12 +140,13 @@ class TrialServer {
     reply(agreement->answer);
   }
 
-  /// Only the directory gets a lease, as on a cluster mount.
+  /// Only the directory gets a lease.
   void look_up() const {
     fuse_entry_out out{};
     if (name(0) == "f") out.nodeid = kFile;
     if (name(0) == "d") out.nodeid = kDirectory;
-    out.entry_valid = out.nodeid == kDirectory ? kHour : 0;
+    out.entry_valid = out.nodeid == kDirectory && !board_.expires_dentry ? kHour : 0;
+    if (board_.invalidates_before_reply) invalidate(out.nodeid, -1);
     out.attr_valid = kHour;
     out.attr = attributes(out.nodeid);
     reply(out);
@@ -154,6 +155,7 @@ class TrialServer {
   void tell_attributes() const {
     if (header_.opcode == FUSE_SETATTR && (argument<fuse_setattr_in>().valid & FATTR_ATIME) != 0)
       return refuse(TrialBoard::kRefusal);
+    if (board_.refuses_walk.exchange(false)) return refuse(ESTALE);
     if (board_.invalidates_before_reply) invalidate(header_.nodeid, -1);
     if (board_.inspects_caller) inspect_caller();
     fuse_attr_out out{};
@@ -165,7 +167,7 @@ class TrialServer {
   void inspect_caller() const {
     while (state_of(caller_stat_) == 'R')
       usleep(20);
-    if (sleeps_outside_fuse(header_.pid) || checks_to_change(header_.pid)) board_.misjudged_caller = true;
+    if (sleeps_outside_fuse(header_.pid)) board_.misjudged_caller = true;
   }
 
   void read_file() const {

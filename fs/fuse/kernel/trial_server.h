@@ -20,7 +20,9 @@ struct TrialBoard {
   std::atomic<std::uint64_t> size = 0;
   std::atomic<char> content = 0;  ///< of every byte
   std::atomic<Notification> notification{};
-  std::atomic<bool> invalidates_before_reply = false;  ///< to GETATTR and SETATTR
+  std::atomic<bool> invalidates_before_reply = false;  ///< to LOOKUP, GETATTR and SETATTR
+  std::atomic<bool> refuses_walk = false;              ///< the next GETATTR gets ESTALE
+  std::atomic<bool> expires_dentry = false;            ///< LOOKUP gives no lease
   std::atomic<bool> inspects_caller = false;           ///< during a GETATTR
   std::atomic<bool> sync_has_returned = false;
   std::atomic<bool> holds_append = false;  ///< the next WRITE gets its reply when this is cleared, or the caller blocks
@@ -29,7 +31,7 @@ struct TrialBoard {
   std::atomic<std::uint32_t> minor = 0;
   std::array<std::atomic<std::uint32_t>, protocol::kOpcodes> requests{};
   std::atomic<bool> had_lock_owner = false;    ///< the last READ or WRITE
-  std::atomic<bool> misjudged_caller = false;  ///< /proc showed it outside FUSE, or about to change a directory
+  std::atomic<bool> misjudged_caller = false;  ///< /proc showed it outside FUSE
   std::atomic<bool> is_notifying = false;
   std::atomic<bool> append_is_pending = false;
   std::atomic<bool> append_has_blocked_caller = false;

@@ -5,6 +5,7 @@
 #include <linux/capability.h>
 #include <linux/fs.h>
 #include <sys/ioctl.h>
+#include <sys/stat.h>
 #include <sys/xattr.h>
 
 #include "fs/fuse/kernel/caller_syscall.h"
@@ -32,13 +33,17 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   const BlockNo inode = context_.inode_of(request);
   KernelCaches& caches = context_.caches;
   const KernelControl::Origin origin = context_.control.origin(request.header().pid);
+  if (origin == KernelControl::Origin::stale_walk) {
+    context_.control.note_repeated_walk(request.header().pid);
+    co_return request.fail(ESTALE);
+  }
   if (origin == KernelControl::Origin::refresh)
     if (auto file = caches.active_file(inode)) co_return co_await reply_to_refresh(std::move(request), std::move(file));
-  // This process's own calls use no dentries, and must not wait for each other.
+  // This process's own calls rely on no dentry, and must not wait for each other.
   const bool is_own = origin != KernelControl::Origin::application;
-  if (!is_own && caches.leases().in_doubt(inode)) {
-    const Result<> confirmed = co_await caches.leases().confirm(inode, request.header().pid);
-    if (!confirmed) co_return context_.refuse(request, confirmed.error());
+  if (!is_own && caches.leases().is_closed(inode)) {
+    const Result<> passed = co_await caches.leases().pass_gate(inode, request.header().pid);
+    if (!passed) co_return context_.refuse(request, passed.error());
   }
   Result<Attributes> attributes = co_await context_.operations().attributes.get(inode);
   const bool has_handle = (request.fixed<fuse_getattr_in>().getattr_flags & FUSE_GETATTR_FH) != 0;
@@ -53,7 +58,13 @@ Task<void> AttributeRequests::get_attributes(Request request) {
     attributes = co_await caches.prepare(*attributes, has_handle);
   if (!attributes) co_return context_.refuse(request, attributes.error());
   const Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes, i_size)};
-  request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, validity));
+  fuse_attr_out out = encode_attribute_answer(*attributes, context_.volume.block_size, validity);
+  if (S_ISDIR(attributes->mode) && caches.context().grants_leases) {
+    const Duration timeout = caches.leases().attribute_timeout(inode);
+    out.attr_valid = static_cast<std::uint64_t>(timeout / std::chrono::seconds(1));
+    out.attr_valid_nsec = static_cast<std::uint32_t>(timeout % std::chrono::seconds(1) / std::chrono::nanoseconds(1));
+  }
+  request.succeed_with(out);
 }
 
 Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<CachedFile> file) {
@@ -143,6 +154,7 @@ Task<void> AttributeRequests::get_xattr(Request request) {
   const bool idle_label = name == "security.selinux" && !context_.settings.selinux;
   Result<std::vector<std::byte>> value =
       co_await context_.operations().attributes.get_xattr(context_.inode_of(request), std::move(name));
+  context_.caches.tell_xattr(context_.inode_of(request));
   if (!value && value.error().code() == ENODATA && idle_label) co_return context_.refuse(request, Error(EOPNOTSUPP));
   if (!value) co_return context_.refuse(request, value.error());
   context_.reply_bytes(request, in.size, *value);

@@ -243,8 +243,7 @@ Task<void> FileRequests::open_directory(Request request) {
   // KernelControl opens the root also to drop the pages of a node whose lease has expired.
   if (context_.is_own(request))
     request.regardless();
-  else if (!context_.caches.leases().is_contended(directory) &&
-           co_await context_.caches.listings().open(directory, out.fh))
+  else if (!context_.caches.is_contended(directory) && co_await context_.caches.listings().open(directory, out.fh))
     out.open_flags = FOPEN_CACHE_DIR;
   if (out.open_flags != 0) context_.ledger.note_listing(directory, out.fh);
   // Otherwise opening a second handle would drop the listing of the first.

@@ -21,11 +21,6 @@ Task<Result<Entry>> NameRequests::look_up(BlockNo directory, std::string name) {
   return context_.operations().names.lookup(directory, std::move(name));
 }
 
-std::uint64_t NameRequests::lease(const Request& request, std::string_view name, const Attributes& found) {
-  if (!context_.settings.grants_leases) return 0;
-  return context_.caches.tell_name(context_.inode_of(request), name, found, request.header().pid);
-}
-
 void NameRequests::take_back(const Entry& entry) {
   context_.references.forget(context_.filesystem, context_.numbers.to_node(entry.attributes.inode), 1);
 }
@@ -40,17 +35,42 @@ Task<void> NameRequests::outlive_lease() {
     co_await context_.executor.sleep_for(std::chrono::milliseconds(100));
 }
 
+/// The server's own calls must not wait for a glock, and want to know what the kernel has, not to load anything.
+void NameRequests::reply_to_own_lookup(Request& request) {
+  const std::string_view name = request.name(0);
+  if (name == "." || name == "..") return request.fail(ESTALE);
+  const std::optional<BlockNo> inode = context_.caches.leases().note_own_lookup(
+      {context_.inode_of(request), name}, context_.control.origin(request.header().pid));
+  if (!inode) return request.fail(protocol::lookup_failure(context_.minor));
+  const InodeRef known = context_.filesystem->inodes().find(*inode);
+  const KnownToKernel* cached = context_.caches.find(*inode);
+  // The inode was freed while this node had no locks.
+  if (known == nullptr || known->lookups == 0 || cached == nullptr) return request.fail(ENOENT);
+  // The reply repeats the dentry with the timeout 0. The invalidation makes the kernel discard its attributes.
+  Entry entry;
+  entry.attributes.inode = *inode;
+  entry.attributes.generation = known->formal_number();
+  entry.attributes.mode = cached->permissions.mode;
+  entry.attributes.uid = cached->permissions.uid;
+  entry.attributes.gid = cached->permissions.gid;
+  entry.attributes.size_bytes = cached->size.expected();
+  entry.attributes.nlink = 1;
+  ++known->lookups;
+  context_.channel.invalidate_attributes(context_.numbers.to_node(*inode));
+  request.succeed_with(context_.encode(entry, {}));
+}
+
 Task<void> NameRequests::lookup(Request request) {
-  // KernelControl wants to know whether the kernel has the inode, not to load it.
-  if (context_.is_own(request)) co_return request.fail(ESTALE);
+  if (context_.is_own(request)) co_return reply_to_own_lookup(request);
   const std::string name(request.name(0));
   Result<Entry> entry = co_await look_up(context_.inode_of(request), name);
   scans_.looked_up(context_.filesystem->glocks(), context_.inode_of(request));
   if (!entry && entry.error().code() == ENOENT)
-    co_return request.succeed_with(encode_absent({.names_seconds = lease(request, name, {}), .attributes_seconds = 0}));
+    co_return request.succeed_with(encode_absent({.names_seconds = context_.caches.name_timeout()}));
   if (!entry && entry.error().kind() == ErrorKind::device && context_.caches.shared()) co_await outlive_lease();
   if (!entry) co_return context_.refuse(request, entry.error());
-  Validity validity{.names_seconds = lease(request, name, entry->attributes), .attributes_seconds = 0};
+  Validity validity{.names_seconds = context_.caches.tell_name({context_.inode_of(request), name}, entry->attributes,
+                                                               request.header().pid)};
   if (context_.caches.needs_preparing(entry->attributes)) {
     // After an error the reply still confirms the dentry. An error reply would invalidate it.
     const Result<Attributes> prepared = co_await context_.caches.prepare(entry->attributes, false);
@@ -66,7 +86,7 @@ Task<void> NameRequests::lookup(Request request) {
 Task<void> NameRequests::reply_new_entry(Request request, std::string name, Result<Entry> entry) {
   if (!entry) co_return context_.refuse(request, entry.error());
   const BlockNo directory = context_.inode_of(request);
-  const std::uint64_t names_seconds = lease(request, name, entry->attributes);
+  const std::uint64_t names_seconds = context_.caches.name_timeout();
   const KernelCaches::Stamp stamp = context_.caches.now();
   context_.caches.note_created(entry->attributes, directory);
   context_.losses.created({entry->attributes.inode, entry->attributes.generation}, directory, name, false);
@@ -118,7 +138,6 @@ Task<void> NameRequests::make_link(Request request) {
   if (auto file = context_.caches.tracked_file(inode))
     change.emplace(std::move(file), InodeLock::Holder{.unique = request.header().unique, .locked_page = {}});
   Result<Entry> entry = co_await context_.operations().names.link(inode, context_.inode_of(request), name);
-  const std::uint64_t names_seconds = entry ? lease(request, name, entry->attributes) : 0;
   Result<> done = entry ? co_await make_durable(context_, request, inode) : std::unexpected(entry.error());
   if (change && done) {
     const Result<Attributes> attributes = co_await change->finish_with_attributes();
@@ -134,7 +153,8 @@ Task<void> NameRequests::make_link(Request request) {
     co_return context_.refuse(request, done.error());
   }
   const std::uint64_t seconds = context_.caches.tell_unconditionally(entry->attributes, context_.caches.now());
-  request.succeed_with(context_.encode(*entry, {names_seconds, context_.caches.shared() ? 0 : seconds}));
+  request.succeed_with(
+      context_.encode(*entry, {context_.caches.name_timeout(), context_.caches.shared() ? 0 : seconds}));
 }
 
 Task<void> NameRequests::reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
@@ -142,7 +162,7 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
   if (!entry) co_return context_.refuse(request, entry.error());
   const BlockNo inode = entry->attributes.inode;
   const BlockNo directory = context_.inode_of(request);
-  const std::uint64_t names_seconds = name.empty() ? 0 : lease(request, name, entry->attributes);
+  const std::uint64_t names_seconds = name.empty() ? 0 : context_.caches.name_timeout();
   const KernelCaches::Stamp stamp = context_.caches.now();
   context_.caches.note_created(entry->attributes, directory);
   Result<fuse_open_out> opened =
@@ -281,7 +301,7 @@ Task<void> NameRequests::unlink(Request request) {
   NameOperations::Survivor survivor;
   Result<> done =
       co_await context_.operations().names.unlink(context_.inode_of(request), std::string(request.name(0)), &survivor);
-  if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
+  if (done) context_.caches.leases().removed(request.header(), {{context_.inode_of(request), request.name(0)}});
   if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
   co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
@@ -289,7 +309,7 @@ Task<void> NameRequests::unlink(Request request) {
 Task<void> NameRequests::remove_directory(Request request) {
   Result<> done =
       co_await context_.operations().names.remove_directory(context_.inode_of(request), std::string(request.name(0)));
-  if (done) context_.caches.leases().removed(context_.inode_of(request), request.name(0));
+  if (done) context_.caches.leases().removed(request.header(), {{context_.inode_of(request), request.name(0)}});
   co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
@@ -322,10 +342,11 @@ Task<void> NameRequests::rename_to(Request request, std::uint64_t new_node, std:
   NameOperations::Survivor survivor;
   Result<> done = co_await context_.operations().names.rename(context_.inode_of(request), old_name, new_directory,
                                                               new_name, mode, whiteout, &survivor);
-  if (done)
-    context_.caches.leases().moved(context_.inode_of(request), old_name, new_directory, new_name,
-                                   mode == RenameMode::exchange);
+  const DentryLeases::Name from{context_.inode_of(request), old_name};
+  const DentryLeases::Name to{new_directory, new_name};
+  if (done) context_.caches.leases().removed(request.header(), {from, to});
   if (survivor.nlink != 0) co_await context_.caches.name_removed(survivor);
+  if (done) co_await context_.caches.leases().moved(request.header().pid, from, to, mode == RenameMode::exchange);
   co_await reply_when_durable(context_, std::move(request), std::move(done));
 }
 
@@ -365,14 +386,13 @@ Task<void> NameRequests::list(Request request) {
 Task<void> NameRequests::list_plus(Request request) {
   auto in = request.fixed<fuse_read_in>();
   DirectoryListing listing(std::min(in.size, kMaxFuseTransferBytes));
-  const BlockNo directory = context_.inode_of(request);
   // Only single-node mounts get this request, and their dentries and attributes never expire.
-  auto add = [this, directory, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
+  auto add = [this, &listing](std::string_view name, Entry entry, DirectoryCookie next) {
     const auto type = static_cast<std::uint8_t>(IFTODT(entry.attributes.mode));
     // Only what the kernel gets may be recorded as told.
     if (entry.attributes.generation == 0 || !listing.has_room_for_plus(name))
       return listing.add_plus(name, entry.attributes.inode, type, nullptr, next);
-    const Validity validity{.names_seconds = context_.caches.tell_name(directory, name, entry.attributes, 0),
+    const Validity validity{.names_seconds = context_.caches.name_timeout(),
                             .attributes_seconds = context_.caches.tell(entry.attributes)};
     const fuse_entry_out head = context_.encode(entry, validity);
     return listing.add_plus(name, entry.attributes.inode, type, &head, next);

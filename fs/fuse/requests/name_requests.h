@@ -41,7 +41,7 @@ class NameRequests {
   Task<Result<Entry>> find_and_check(const Request& request, const std::string& name);
   Task<Result<>> read_permissions(BlockNo directory, OpenAttempt& attempt);
   Task<Result<Attributes>> truncate_unknown(BlockNo directory, Attributes found);
-  std::uint64_t lease(const Request& request, std::string_view name, const Attributes& found);
+  void reply_to_own_lookup(Request& request);
   /// Rolls back the lookup count of an entry that is not sent to the kernel.
   void take_back(const Entry& entry);
   Task<void> reply_listing(Request request, const DirectoryListing& listing);

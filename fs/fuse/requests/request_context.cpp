@@ -96,11 +96,9 @@ fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validi
   // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
   // not invalidate these attributes. The kernel sends a GETATTR instead, which proves that it has the inode.
   if (ledger.is_kept() || !references.is_exact(told.inode)) out.attr_valid = 0;
-  // A name without a lease gets a LOOKUP at each use, so its attributes need only outlast this call. The kernel rounds
-  // up to a jiffy (fuse_time_to_jiffies()). "Crashes" in COHERENCE.md has what remains of the case above.
-  if (ledger.is_kept() && references.is_exact(told.inode) && validity.names_seconds == 0 &&
-      validity.attributes_seconds != 0)
-    out.attr_valid_nsec = 1;
+  // A jiffy spares this call that GETATTR (fuse_time_to_jiffies()). "Crashes" in COHERENCE.md has what remains of the
+  // case above.
+  if (ledger.is_kept() && references.is_exact(told.inode) && validity.attributes_seconds != 0) out.attr_valid_nsec = 1;
   return out;
 }
 

@@ -147,6 +147,17 @@ void RequestHandlers::refuse(Request request, bool is_serving) {
   request.fail(EIO);
 }
 
+void RequestHandlers::note_failure(const fuse_in_header& request, std::span<const std::byte> arguments) {
+  const bool renames = request.opcode == FUSE_RENAME || request.opcode == FUSE_RENAME2;
+  if (!renames && request.opcode != FUSE_UNLINK && request.opcode != FUSE_RMDIR) return;
+  DentryLeases& leases = context_.caches.leases();
+  leases.failed(context_.numbers.to_inode(request.nodeid), request.unique);
+  fuse_rename_in in{};
+  if (!renames || arguments.size() < sizeof(in)) return;
+  std::memcpy(&in, arguments.data(), sizeof(in));
+  leases.failed(context_.numbers.to_inode(in.newdir), request.unique);
+}
+
 /// Two requests lose more than their result.
 int RequestHandlers::note_loss(const fuse_in_header& request, std::span<const std::byte> arguments, int error) {
   if (request.opcode != FUSE_LOOKUP && request.opcode != FUSE_WRITE) return error;

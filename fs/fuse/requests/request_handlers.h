@@ -27,6 +27,8 @@ class RequestHandlers {
 
   /// Replies in place of the handler. There is no filesystem, or the handle is of a lost incarnation.
   void refuse(Request request, bool is_serving);
+  /// Any request fails, perhaps after it has made its change.
+  void note_failure(const fuse_in_header& request, std::span<const std::byte> arguments);
   /// A request fails because the incarnation is lost. Returns the errno value for its reply.
   int note_loss(const fuse_in_header& request, std::span<const std::byte> arguments, int error);
 

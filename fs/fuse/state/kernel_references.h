@@ -40,6 +40,8 @@ class KernelReferences {
   /// False if the count may stay above 0 although the kernel no longer finds the inode. A count from before a crash may
   /// include a reply that was never sent, and the kernel unhashes an obsolete inode (fuse_iget()).
   bool is_exact(BlockNo inode) const { return !inexact_.contains(inode); }
+  /// Whether the kernel still has an earlier inode of this block.
+  bool has_retired(BlockNo inode) const { return retired_.contains(inode); }
   /// For an inexact count: whether the kernel may have instantiated the inode again since the last call.
   bool take_doubt(BlockNo inode);
 

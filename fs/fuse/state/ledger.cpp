@@ -29,6 +29,8 @@ enum InodeWord : std::size_t { kFormalNumber, kLookups, kMode, kVoided, kWasOpen
 constexpr std::uint64_t kFlockKey = kLastByte + 1;
 constexpr std::uint64_t kUnrecordedRanges = kLastByte + 2;
 constexpr unsigned kHandleBitsPerProcess = 40;
+/// The numbers of lasting leases lie above all thread IDs.
+constexpr std::uint64_t kLastingLeases = std::uint64_t{1} << 32;
 
 SharedTable::Key inode_key(BlockNo inode) {
   return {kInodeRecord, inode.value};
@@ -68,7 +70,11 @@ void Ledger::use(SharedTable table) {
     if (key[0] == kLockRecord) locks_.insert(key);
     if (key[0] == kCallRecord) inherited_calls_.emplace(key[1]);
     if (key[0] != kLeaseRecord && key[0] != kNameRecord) return;
-    std::uint64_t& records = lease_records_[static_cast<std::uint32_t>(key[1])];
+    std::uint64_t& records = lease_records_[key[1]];
+    if (records == 0 && key[1] > kLastingLeases) {
+      inherited_leases_.push_back(key[1]);
+      last_lasting_lease_ = std::max(last_lasting_lease_, key[1] - kLastingLeases);
+    }
     records = std::max(records, key[2] + 1);
   });
 }
@@ -164,7 +170,7 @@ void Ledger::note_lock_owner(BlockNo inode, std::uint64_t handle, std::uint64_t 
 }
 
 /// The name is written first and erased last, so a lease on record always has its name.
-void Ledger::note_lease(std::uint32_t thread, BlockNo directory, std::string_view name, BlockNo inode) {
+void Ledger::note_lease(std::uint64_t thread, BlockNo directory, std::string_view name, BlockNo inode) {
   if (!table_) return;
   std::uint64_t& records = lease_records_[thread];
   const std::uint64_t first = records;
@@ -176,7 +182,18 @@ void Ledger::note_lease(std::uint32_t thread, BlockNo directory, std::string_vie
   table_->put({kLeaseRecord, thread, first}, {directory.value, inode.value, name.size()});
 }
 
-void Ledger::drop_leases(std::uint32_t thread) {
+std::uint64_t Ledger::note_lasting_lease(BlockNo directory, std::string_view name, BlockNo inode) {
+  const std::uint64_t number = kLastingLeases + ++last_lasting_lease_;
+  note_lease(number, directory, name, inode);
+  return number;
+}
+
+void Ledger::drop_inherited_leases() {
+  for (const std::uint64_t number : std::exchange(inherited_leases_, {}))
+    drop_leases(number);
+}
+
+void Ledger::drop_leases(std::uint64_t thread) {
   const auto records = lease_records_.extract(thread);
   for (std::uint64_t index = 0; records && index < records.mapped(); ++index) {
     table_->erase({kLeaseRecord, thread, index});
@@ -225,8 +242,9 @@ SavedFront Ledger::read(BlockNo root, std::uint64_t restarts) const {
     if (key[0] == kListingRecord) listing_handles[inode] = key[2];
     if (key[0] == kLockOwnerRecord) saved.lock_owners.push_back({inode, key[2], key[3]});
     if (key[0] == kLeaseRecord) {
-      const auto thread = static_cast<std::uint32_t>(key[1]);
-      saved.leases.push_back({BlockNo(value[0]), read_name(key, value[2]), BlockNo(value[1]), {}, {thread}});
+      SavedFront::Lease& lease =
+          saved.leases.emplace_back(BlockNo(value[0]), read_name(key, value[2]), BlockNo(value[1]));
+      if (key[1] < kLastingLeases) lease.threads.push_back(static_cast<std::uint32_t>(key[1]));
     }
     if (key[0] == kHandleRecord) {
       ++open[inode];

@@ -1,6 +1,6 @@
 /// Records in shared memory what a successor must know if this process crashes (mount option oncrash=restart): the
-/// inodes that the kernel refers to, the open files, the file locks, the dentry leases that may not have started, and
-/// the calls into the kernel that have not returned. docs/internals/SPEC.md has the records.
+/// inodes that the kernel refers to, the open files, the file locks, the dentry leases, and the calls into the kernel
+/// that have not returned. docs/internals/SPEC.md has the records.
 ///
 /// A record is written before the reply that it describes. After a crash the kernel may therefore have less than the
 /// ledger says, but never more. A ledger without a table records nothing.
@@ -57,10 +57,14 @@ class Ledger {
   void note_locks(BlockNo inode, const FileLock& change, const std::optional<std::vector<FileLock>>& held);
   void note_lock_owner(BlockNo inode, std::uint64_t handle, std::uint64_t owner, bool present);
 
-  /// The thread gets a dentry lease, which starts when it applies the reply. `inode` is 0 for a negative dentry.
-  void note_lease(std::uint32_t thread, BlockNo directory, std::string_view name, BlockNo inode);
-  /// The thread has applied its replies.
-  void drop_leases(std::uint32_t thread);
+  /// The thread gets a reply that concerns this dentry lease, and may apply it at any later time.
+  void note_lease(std::uint64_t thread, BlockNo directory, std::string_view name, BlockNo inode);
+  /// The kernel may have a dentry with a lease. Returns a number that no thread has, for drop_leases().
+  std::uint64_t note_lasting_lease(BlockNo directory, std::string_view name, BlockNo inode);
+  /// The thread has applied its replies, or the lasting lease has ended.
+  void drop_leases(std::uint64_t thread);
+  /// Drops the lasting leases of earlier processes, once this one has noted them again.
+  void drop_inherited_leases();
 
   /// A helper thread begins or ends a call into the kernel about this inode.
   void note_call(BlockNo inode, bool begins);
@@ -78,8 +82,10 @@ class Ledger {
   std::string read_name(SharedTable::Key lease, std::size_t length) const;
 
   std::optional<SharedTable> table_;
-  std::unordered_map<std::uint32_t, std::uint64_t> lease_records_;  ///< by thread, one more than its highest index
-  std::set<SharedTable::Key> locks_;                                ///< in order, to find those of a file or an owner
+  std::unordered_map<std::uint64_t, std::uint64_t> lease_records_;  ///< by thread, one more than its highest index
+  std::uint64_t last_lasting_lease_ = 0;
+  std::vector<std::uint64_t> inherited_leases_;
+  std::set<SharedTable::Key> locks_;  ///< in order, to find those of a file or an owner
   std::multiset<BlockNo> calls_;
   std::set<BlockNo> inherited_calls_;
 };

@@ -48,7 +48,7 @@ struct SavedFront {
     BlockNo directory;
     std::string name;
     BlockNo inode;
-    Time until{};
+    Time until{};                        ///< the lease counts as revoked unless this is Time::max()
     std::vector<std::uint32_t> threads;  ///< those that may not have applied their replies
   };
   struct Listing {
@@ -91,7 +91,7 @@ struct SavedFront {
   std::vector<Cached> cached;
   std::vector<OpenFile> open_files;
   std::vector<Lease> leases;
-  std::vector<BlockNo> doubted_directories;
+  std::vector<BlockNo> doubted_directories;  ///< unused, but part of the format
   std::vector<Listing> listings;
   std::vector<LinkCount> link_counts;
   std::vector<Removal> removals;

@@ -25,6 +25,8 @@ constexpr Duration kLongestUpgrade = std::chrono::seconds(20);
 constexpr Duration kObstaclePoll = std::chrono::milliseconds(20);
 /// For speed only. After two pauses in vain for one request, applications run so many times longer than they paused.
 constexpr int kRunPerPause = 8;
+/// The releases that speak this version know dentry leases without a timeout.
+constexpr std::uint32_t kProtocolOfLastingLeases = 8;
 
 std::vector<pid_t> own_children() {
   std::vector<pid_t> children;
@@ -115,6 +117,7 @@ Task<Result<nlohmann::json>> MountUpgrade::answer(nlohmann::json request) {
   attempt_.emplace().id = asked.id;
   const Result<> tried = co_await try_upgrade(asked.program, asked.stamp);
   attempt_.reset();
+  parts_.front->continuity().resume_leases();
   // The incarnation or the mount may have ended meanwhile.
   if (parts_.state.is(MountPhase::upgrading)) parts_.state.enter(MountPhase::serving);
   parts_.log.warning("{}: not upgraded: {}", parts_.arguments.directory, tried.error().describe());
@@ -160,6 +163,9 @@ Task<Result<>> MountUpgrade::try_upgrade(std::string path, std::string stamp) {
     if (!cluster::common_version(program.protocols, member.versions))
       co_return fail(EPROTONOSUPPORT, "{} supports protocol {}, and node {} supports {}; upgrade that node first",
                      program.path, program.protocols.describe(), member.name, member.versions.describe());
+  // Release 0.4.0 would lose the leases in a crash, because it expects them to expire.
+  if (program.protocols.newest < kProtocolOfLastingLeases)
+    CO_TRY_VOID(co_await parts_.front->continuity().end_leases());
   attempt_->layout = co_await list_layout(life.filesystem());
   parts_.log.info("{}: upgrading to {}, {}", parts_.arguments.directory, program.path, program.version);
   co_return co_await hand_over_when_at_rest(life.filesystem(), life.node(), *this, kLongestUpgrade);

@@ -25,9 +25,4 @@ Task<void> Predecessor::keep_port_closed() {
   return mount_.pause(exited_ + kPortStaysClosed - mount_.loop.executor().now());
 }
 
-/// The ledger has only the leases that may not have started. The others had started before the crash, and must expire.
-Task<void> Predecessor::outlast_leases() {
-  return mount_.pause(crashed_ + DentryLeases::kLongestLease - mount_.loop.executor().now());
-}
-
 }  // namespace corral

@@ -10,19 +10,16 @@ namespace corral {
 class Predecessor {
  public:
   /// After several crashes in a row, an earlier process may be the last to exit.
-  Predecessor(MountParts& mount, std::vector<FileDescriptor> pidfds)
-      : mount_(mount), pidfds_(std::move(pidfds)), crashed_(mount.loop.executor().now()) {}
+  Predecessor(MountParts& mount, std::vector<FileDescriptor> pidfds) : mount_(mount), pidfds_(std::move(pidfds)) {}
 
   // Call these in order.
 
   Task<void> outlast_process();
   Task<void> keep_port_closed();
-  Task<void> outlast_leases();
 
  private:
   MountParts& mount_;
   std::vector<FileDescriptor> pidfds_;
-  Time crashed_;  ///< at the latest
   Time exited_;
 };
 

@@ -134,7 +134,6 @@ Task<Result<>> Rejoin::begin_incarnation(std::vector<std::string> mounted) {
   mount_.new_life();
   CO_TRY_VOID(co_await mount_.life->begin(mount_.is_clustered(), true));
   CO_TRY_VOID(mount_.check_same_volume());
-  if (predecessor_) co_await predecessor_->outlast_leases();
   if (mount_.state.is_ending()) co_return fail(ECANCELED);
   mount_.share_file_locks();
   co_return co_await mount_.life->go_on_beginning(

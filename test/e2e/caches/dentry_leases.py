@@ -1,11 +1,13 @@
 #!/usr/bin/env python3
 """The dentries that the kernel caches on a cluster mount (fs/fuse/cache/dentry_leases.h)."""
 
+import collections
 import contextlib
 import fcntl
 import json
 import os
 import random
+import signal
 import subprocess
 import sys
 import time
@@ -15,16 +17,31 @@ import support
 from cluster import read, together, write
 
 NAMES = ("a/x", "a/y", "b/x", "b/z")
-LEASE_SECONDS = 2
+
+
+def requests(node):
+    return collections.Counter(json.loads(os.getxattr(node.root, "corral.statistics"))["requests"])
 
 
 def lookups(node):
-    return json.loads(os.getxattr(node.root, "corral.statistics"))["requests"].get("LOOKUP", 0)
+    return requests(node)["LOOKUP"]
 
 
-def make_leased(path):
-    """A directory with at most one file would get no lease."""
-    os.makedirs(os.path.join(path, "inner"))
+def lease(node, *names):
+    """Uses the path until the kernel needs no LOOKUP for it."""
+    for _ in range(12):
+        os.stat(node.path(*names))
+    before = lookups(node)
+    os.stat(node.path(*names))
+    assert lookups(node) == before, f"{names} has no lease"
+
+
+def as_user(uid, call, *arguments):
+    os.seteuid(uid)
+    try:
+        call(*arguments)
+    finally:
+        os.seteuid(0)
 
 
 def seen(node, directory):
@@ -37,23 +54,28 @@ class Names(cluster.ClusterTest):
     def test_names(self):
         self.mount_all()
         for story in (self.remembered, self.never_old, self.changed_beside_a_creator, self.directories_never_old,
-                      self.unleased, self.sleeper, self.mount_stays, self.racing_creators):
+                      self.unleased, self.sleeper, self.mount_stays, self.racing_creators, self.new_owner,
+                      self.new_acl, self.true_dentries_stay, self.beside_the_lock):
             with self.subTest(story.__name__):
                 story(*self.nodes)
         self.umount_all()
 
     def remembered(self, one, two):
-        make_leased(one.path("deep", "below"))
-        # Another node has just asked for the root's glock, so the root grants no leases.
-        deep = os.open(two.path("deep"), os.O_RDONLY)
-        before = lookups(two)
-        for _ in range(200):
-            self.assertTrue(os.access("below", os.F_OK, dir_fd=deep))
-        os.close(deep)
-        self.assertLess(lookups(two) - before, 20)
+        """Changes of other names cost no LOOKUP, and a stat mostly sends no request at all."""
+        os.makedirs(one.path("deep", "below"))
+        write(one.path("deep", "below", "file"), b"")
+        os.symlink("file", one.path("deep", "below", "link"))
+        lease(two, "deep", "below", "link")
+        write(one.path("beside"), b"")
+        before, begun = requests(two), time.monotonic()
+        for _ in range(2000):
+            os.stat(two.path("deep", "below", "link"))
+        sent = requests(two) - before
+        self.assertEqual(sent["LOOKUP"], 0)
+        # Each of the three directories is asked for again after a heartbeat, or at each use while that is late.
+        self.assertLess(sent.total(), 3000, f"{sent} in {time.monotonic() - begun} s")
 
     def never_old(self, one, two):
-        """Each round uses new directories, because recently contended ones grant no leases."""
         for number in range(60):
             chance, directory, files = random.Random(number), f"round-{number}", {}
             for below in "ab":
@@ -69,7 +91,8 @@ class Names(cluster.ClusterTest):
                 else:
                     del files[name]
                     os.unlink(node.path(directory, name))
-                self.assertEqual(seen(two, directory), files, f"round {number}, step {step}")
+                for _ in range(chance.choice((1, 6))):
+                    self.assertEqual(seen(two, directory), files, f"round {number}, step {step}")
 
     def changed_beside_a_creator(self, one, two):
         """The process that creates files holds the directory's lock nearly all the time."""
@@ -93,7 +116,8 @@ class Names(cluster.ClusterTest):
     def directories_never_old(self, one, two):
         for number in range(20):
             old, new = f"moved-{number}/old", f"moved-{number}/new"
-            make_leased(two.path(old))
+            os.makedirs(two.path(old))
+            lease(two, old)
             moved = os.stat(two.path(old)).st_ino
             os.rename(one.path(old), one.path(new))
             if number % 2:
@@ -104,27 +128,19 @@ class Names(cluster.ClusterTest):
             self.assertEqual(os.stat(two.path(new)).st_ino, moved)
 
     def unleased(self, _, two):
-        """The kernel asks for these names each time, so no other node's change waits for their invalidation."""
-        os.makedirs(two.path("asked", "lock"))
-        write(two.path("asked", "lock", "pid"), b"1")
-        write(two.path("asked", "file"), b"")
-        asked = os.open(two.path("asked"), os.O_RDONLY)
-        for name in ("file", "absent", "lock"):
-            before = lookups(two)
-            for _ in range(20):
-                os.access(name, os.F_OK, dir_fd=asked)
-            self.assertGreaterEqual(lookups(two) - before, 20, name)
-        os.close(asked)
+        """No glock protects an absent name, so the kernel asks each time."""
+        before = lookups(two)
+        for _ in range(20):
+            self.assertFalse(os.path.exists(two.path("absent")))
+        self.assertEqual(lookups(two) - before, 20)
 
     def sleeper(self, one, two):
-        """A process that sends no further request must not keep its lease from expiring."""
-        make_leased(two.path("slept", "flag"))
+        """A process that sends no further request must not keep its lease from ending."""
+        os.makedirs(two.path("slept", "flag"))
         program = "import os, sys; os.stat(sys.argv[1]); print(flush=True); sys.stdin.read()"
-        time.sleep(LEASE_SECONDS + 0.2)
         with subprocess.Popen([sys.executable, "-c", program, two.path("slept", "flag")], stdin=subprocess.PIPE,
                               stdout=subprocess.PIPE) as sleeper:
             assert sleeper.stdout and sleeper.stdout.readline()
-            time.sleep(LEASE_SECONDS + 2.5)
             end = time.monotonic() + 1
 
             def work(role):
@@ -166,6 +182,123 @@ class Names(cluster.ClusterTest):
                         os.unlink(node.path("race", "lock"))
 
         together(work, (one, two))
+
+    def new_owner(self, one, two):
+        """For these calls the kernel compares the owner without asking for it."""
+        os.mkdir(one.path("sticky"))
+        os.chmod(one.path("sticky"), 0o1777)
+        write(one.path("sticky", "file"), b"")
+        os.chown(one.path("sticky", "file"), 2001, 0)
+        lease(two, "sticky", "file")
+        os.chown(one.path("sticky", "file"), 2002, 0)
+        with contextlib.chdir(two.path("sticky")):
+            self.assertRaises(PermissionError, as_user, 2001, os.chmod, "file", 0o666)
+            lease(two, "sticky", "file")
+            os.chown(one.path("sticky", "file"), 2001, 0)
+            as_user(2001, os.unlink, "file")
+
+    def new_acl(self, one, two):
+        """The kernel caches an ACL even while the file's attributes are invalid."""
+        write(one.path("shared"), b"")
+        lease(two, "shared")
+        with open(two.path("shared")) as file:
+            for uid in (2001, 2002, 2003):
+                support.run("setfacl", "-m", f"u:{uid}:r", one.path("shared"))
+                self.assertIn(uid.to_bytes(4, "little"), os.getxattr(file.fileno(), "system.posix_acl_access"))
+
+    def true_dentries_stay(self, one, two):
+        """A lease ends with the file's glock, also if the thread that got it has been computing since."""
+        program = "import os, sys; os.stat(sys.argv[1]); print(flush=True)\nwhile True: pass"
+        for name in ("bound", "computing"):
+            write(one.path(name), b"old")
+            os.stat(two.path(name))
+        with subprocess.Popen([sys.executable, "-c", program, two.path("computing")], stdout=subprocess.PIPE) as busy, \
+                contextlib.ExitStack() as stack:
+            stack.callback(busy.kill)
+            assert busy.stdout and busy.stdout.readline()
+            for name in ("bound", "computing"):
+                lease(two, name)
+                file = stack.enter_context(open(two.path(name), "rb", buffering=0))
+                os.chown(one.path(name), 2001, 0)
+                self.assertEqual(os.stat(two.path(name)).st_uid, 2001)
+                self.assertEqual(os.readlink(f"/proc/self/fd/{file.fileno()}"), two.path(name))
+                os.unlink(one.path(name))
+                self.assertFalse(os.path.exists(two.path(name)))
+
+    def beside_the_lock(self, one, two):
+        """The creators hold the directory's lock at the gate, and the replaced file stays open, so no FORGET helps."""
+        os.mkdir(one.path("held"))
+        names = [str(number) for number in range(10)]
+        with contextlib.ExitStack() as stack:
+            for name in names:
+                write(one.path("held", name), b"old")
+                lease(two, "held", name)
+                stack.enter_context(open(two.path("held", name)))
+            done: list[bool] = []
+
+            def work(role):
+                while role != "replacer" and not done:
+                    write(two.path("held", role), b"")
+                    os.unlink(two.path("held", role))
+                with contextlib.ExitStack() as ending:
+                    ending.callback(done.append, True)
+                    for name in names if role == "replacer" else ():
+                        write(one.path("held", "new"), b"newer")
+                        os.rename(one.path("held", "new"), one.path("held", name))
+                        self.assertEqual(os.stat(two.path("held", name)).st_size, 5)
+
+            together(work, ("first", "second", "replacer"))
+
+    def replace_beside(self, event):
+        """The second node has leases when the event happens to it. The first one changes the names meanwhile."""
+        one, two = self.mount_all()
+        os.mkdir(one.path("d"))
+        for name in ("replaced", "removed", "kept"):
+            write(one.path("d", name), b"old", sync=True)
+            lease(two, "d", name)
+        with event(two):
+            write(one.path("d", "new"), b"newer")
+            os.rename(one.path("d", "new"), one.path("d", "replaced"))
+            os.unlink(one.path("d", "removed"))
+        support.wait_until(lambda: os.path.exists(two.path("d", "kept")), "the node serves", 90)
+        self.assertEqual(os.stat(two.path("d", "replaced")).st_size, 5)
+        self.assertFalse(os.path.exists(two.path("d", "removed")))
+        self.umount_all()
+
+    def test_upgrade(self):
+        @contextlib.contextmanager
+        def upgrade(node):
+            support.run(support.tool("corral"), "upgrade", node.root)
+            yield
+        self.replace_beside(upgrade)
+
+    def test_crash(self):
+        @contextlib.contextmanager
+        def crash(node):
+            node.send_signal(signal.SIGKILL)
+            yield
+        self.replace_beside(crash)
+
+    def test_stopped_process(self):
+        """By the time of the fence, the kernel answers no stat by itself."""
+        @contextlib.contextmanager
+        def stop(node):
+            directory = os.open(node.path("d"), os.O_PATH)
+            os.stat("removed", dir_fd=directory)
+            node.send_signal(signal.SIGSTOP)
+            try:
+                yield
+                program = f"import os; print(flush=True); os.stat('removed', dir_fd={directory})"
+                with subprocess.Popen([sys.executable, "-c", program], pass_fds=[directory], stdout=subprocess.PIPE,
+                                      stderr=subprocess.DEVNULL) as asker:
+                    assert asker.stdout and asker.stdout.readline()
+                    time.sleep(0.5)
+                    node.send_signal(signal.SIGCONT)
+                self.assertNotEqual(asker.returncode, 0)
+            finally:
+                node.send_signal(signal.SIGCONT)
+                os.close(directory)
+        self.replace_beside(stop)
 
 
 if __name__ == "__main__":

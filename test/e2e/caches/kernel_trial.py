@@ -48,7 +48,7 @@ class KernelTrial(cluster.ClusterTest):
         node = self.node_with(defect)
         node.start()
         support.wait_until(node.ready, "the node mounts", 90)
-        cluster.assert_logged("each use of a directory costs a LOOKUP", node)
+        cluster.assert_logged("each use of a name costs a LOOKUP", node)
         os.makedirs(node.path("outer", "inner"))
         for _ in range(100):
             os.stat(node.path("outer"))

@@ -29,21 +29,6 @@ TEST_CASE("any wait outside FUSE proves that a thread has applied its reply") {
   CHECK_FALSE(sleeps_outside_fuse(static_cast<std::uint32_t>(gettid())));
 }
 
-TEST_CASE("a stack tells the permission check of a change from that of a path walk") {
-  const std::string check =
-      "[<0>] request_wait_answer+0x14a/0x2a0 [fuse]\n[<0>] fuse_do_getattr+0xe7/0x1e0 [fuse]\n"
-      "[<0>] fuse_permission+0x2f0/0x310 [fuse]\n[<0>] inode_permission+0xdb/0x1a0\n";
-  CHECK(is_check_to_change(check + "[<0>] may_delete+0x8e/0x210\n[<0>] vfs_rename+0x87/0xb70\n"));
-  CHECK(is_check_to_change(check + "[<0>] lookup_open.isra.0+0x2d0/0x5a0\n"));
-  CHECK_FALSE(is_check_to_change(check + "[<0>] link_path_walk+0x2a6/0x3c0\n[<0>] do_renameat2+0xc0/0x5a0\n"));
-  CHECK(is_check_to_change(check + "[<0>] path_openat+0x5d0/0xe40\n"));
-  CHECK_FALSE(is_check_to_change(check + "[<0>] link_path_walk+0x2a6/0x3c0\n[<0>] path_openat+0xb0/0xe40\n"));
-  CHECK_FALSE(is_check_to_change(check + "[<0>] lookup_one_common+0xb2/0xe0\n[<0>] vfs_mkdir+0x10/0x1a0\n"));
-  CHECK_FALSE(is_check_to_change("[<0>] fuse_do_getattr+0xe7/0x1e0\n[<0>] vfs_rename+0x87/0xb70\n"));
-  CHECK_FALSE(is_check_to_change(check));
-  CHECK_FALSE(checks_to_change(0));
-}
-
 TEST_CASE("a process's memory is read where it has any") {
   const std::uint32_t number = 12345;
   const auto self = static_cast<std::uint32_t>(getpid());

@@ -11,6 +11,7 @@ namespace corral::sim {
 
 namespace {
 constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
+    {"assumed-reply", "kernel-names", 1},
     {"cached-header", "power", 6},
     {"careless-reader", "any", 6},
     {"copy-as-original", "copies", 1},
@@ -40,6 +41,8 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"impatient-outage", "outage", 2},
     {"impatient-pin", "kernel-b", 16},
     {"leaked-block", "any", 2},
+    {"lease-left-behind", "kernel-names", 1},
+    {"lingering-removal", "kernel-names", 1},
     {"lost-revoke", "power", 17, 1},
     {"lost-statfs-change", "any", 1},
     {"lost-wakeup", "any", 1},
@@ -54,6 +57,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"raise-without-barrier", "kernel-b", 14},
     {"read-lock-gap", "rejoin", 1},
     {"release-by-owner", "kernel-kills", 34},
+    {"renewed-owner", "kernel-names", 1},
     {"replay-ignores-revokes", "power", 5, 1},
     {"replay-skips-blocks", "any", 3},
     {"replay-skips-flush", "any", 7},
@@ -79,10 +83,12 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"unpinned-eviction", "kernel-b", 9},
     {"unprobed-links", "bad-link", 15},
     {"unproven-path", "paths", 1},
+    {"unrecorded-dentry", "kernel-names", 1},
     {"unrepeated-punch", "rejoin", 5},
     {"unreported-locks", "any", 1},
     {"unreported-operations", "deaths", 19},
     {"unretried-command", "outage", 2},
+    {"unrevoked-dentry", "kernel-names", 1},
     {"unrevoked-hand-over", "deaths", 44},
 }};
 }  // namespace

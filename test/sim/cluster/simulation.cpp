@@ -14,6 +14,7 @@
 #include "test/sim/kernel/kernel_simulation.h"
 #include "test/sim/kernel/kill_simulation.h"
 #include "test/sim/liveness/liveness_simulation.h"
+#include "test/sim/names/name_simulation.h"
 #include "test/sim/rejoin/rejoin_simulation.h"
 #include "test/support/format_image.h"
 
@@ -83,6 +84,10 @@ Result<SimulationReport> simulate(const SimulationOptions& options) {
     constexpr std::uint32_t kJournals = 3;
     TRY(DiskImage plain, volume_with(kJournals, kDiskMebibytes));
     return simulate_rejoins(options, kJournals, std::move(plain));
+  }
+  if (options.scenario == kNameScenario) {
+    TRY(DiskImage plain, volume_with(kNameJournals, kDiskMebibytes));
+    return simulate_names(options, std::move(plain));
   }
   if (std::ranges::count(kLivenessScenarios, options.scenario) != 0) {
     TRY(DiskImage plain, volume_with(kLivenessJournals, kDiskMebibytes));

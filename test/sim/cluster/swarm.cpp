@@ -8,6 +8,7 @@
 
 #include "test/sim/kernel/kernel_simulation.h"
 #include "test/sim/kernel/kill_simulation.h"
+#include "test/sim/names/name_simulation.h"
 
 namespace corral::sim {
 
@@ -140,8 +141,8 @@ void draw_more(Swarm& swarm, Random random) {
 }  // namespace
 
 std::string scenario_names() {
-  return fmt::format("{}, paths, rejoin, slow-disk, bad-link, gray, {}, {}", fmt::join(kScenarios, ", "),
-                     fmt::join(kKernelScenarios, ", "), kKillScenario);
+  return fmt::format("{}, paths, rejoin, slow-disk, bad-link, gray, {}, {}, {}", fmt::join(kScenarios, ", "),
+                     fmt::join(kKernelScenarios, ", "), kKillScenario, kNameScenario);
 }
 
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {

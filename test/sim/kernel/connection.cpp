@@ -149,6 +149,7 @@ Task<Connection::Reply> Connection::call(Thread& thread, Call call) {
   Reply reply = co_await replied->wait();
   co_await thread.step("apply the reply");
   thread.has_unapplied_reply = false;
+  ++thread.replies;
   co_return reply;
 }
 

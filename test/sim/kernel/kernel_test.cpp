@@ -3,6 +3,7 @@
 #include "test/sim/kernel/kernel_simulation.h"
 #include "test/sim/kernel/kill_simulation.h"
 #include "test/sim/kernel/lock_oracle.h"
+#include "test/sim/names/name_simulation.h"
 #include "test/support/catch.h"
 #include "test/support/environment.h"
 #include "test/support/sweep.h"
@@ -64,6 +65,16 @@ TEST_CASE("applications that outlive their node are told what they have lost", "
     INFO("replay with: corral-sim --seed " << first + left << " --time 30 --scenario rejoin");
     const SimulationReport report = run_kernels(first + left, "rejoin");
     CHECK(report.wrong.value_or("").empty());
+    CHECK(report.deeds > 30);
+  }
+}
+
+TEST_CASE("a cached name is current, however threads stall and through a crash or fence", "[simulation][kernel]") {
+  const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
+  for (std::uint64_t left = test::sweep_seeds(20); left-- != 0;) {
+    INFO("replay with: corral-sim --seed " << first + left << " --time 30 --scenario " << kNameScenario);
+    const SimulationReport report = run_kernels(first + left, kNameScenario);
+    if (report.wrong) FAIL(*report.wrong);
     CHECK(report.deeds > 30);
   }
 }

@@ -25,6 +25,8 @@ class ModelControl final : public KernelControl {
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
   Task<Result<>> lock_inode(Target target) override;
+  /// This model's kernels get no leases. test/sim/names/ has the one that does.
+  Task<Result<bool>> revalidate(Target, std::string, std::uint64_t) override { co_return fail(EOPNOTSUPP); }
   Task<Result<>> write_back(Target target, std::uint64_t end) override;
   Task<Result<bool>> is_uptodate(Target target, std::uint64_t offset) override;
   Task<Result<bool>> drop_if_unused(Target target, std::uint64_t offset) override;

@@ -1,7 +1,7 @@
 /// A model of the system calls that change the names in the root directory (fs/namei.c, fs/fuse/dir.c).
 ///
-/// It caches nothing: each call looks its names up, and forgets their inodes when it returns. A cluster mount caches
-/// only the dentries of directories anyway. The model's contended file has none of these names.
+/// It caches nothing: each call looks its names up, and forgets their inodes when it returns. test/sim/names/ models
+/// cached dentries. The model's contended file has none of these names.
 #pragma once
 
 #include <cstdint>

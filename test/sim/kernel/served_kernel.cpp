@@ -23,7 +23,8 @@ Task<Result<>> set_max_background(ModelKernel* kernel, std::size_t limit, std::s
 }  // namespace
 
 Task<Result<>> ServedKernel::mount(FrontSettings settings, Pace helpers) {
-  settings.grants_leases = settings.notification_locks = !kernel->rules.skips_absent_names;
+  settings.grants_leases = false;
+  settings.notification_locks = !kernel->rules.skips_absent_names;
   settings.locks_eof_page = kernel->rules.locks_eof_page;
   front = std::make_unique<Front>(kernel->threads.executor, kernel->connection.end(),
                                   std::make_unique<ModelControl>(*kernel, helpers), node->filesystem.get(),

@@ -79,6 +79,7 @@ class Thread {
   std::string call;        ///< the system call, or empty in user space
   std::string_view where;  ///< what it does or waits for in that call
   bool has_unapplied_reply = false;
+  std::uint64_t replies = 0;
   std::uint32_t uid = 0;
   std::uint64_t descriptor_table = id;  ///< current->files, which owns fcntl locks
   bool has_signal = false;              ///< signal_pending()

@@ -27,7 +27,8 @@ struct Guest {
       : kernel(cluster.executor, trace, "a", cluster.random.split(), rules) {
     FrontSettings settings;
     settings.files_survive = true;
-    settings.grants_leases = settings.notification_locks = !rules.skips_absent_names;
+    settings.grants_leases = false;
+    settings.notification_locks = !rules.skips_absent_names;
     front = std::make_unique<Front>(cluster.executor, kernel.connection.end(),
                                     std::make_unique<ModelControl>(kernel, helpers), node.filesystem.get(),
                                     VolumeFacts::of(*node.filesystem), settings, Logger(node.log));

@@ -8,30 +8,6 @@
 namespace corral::sim {
 
 namespace {
-class UncachedKernel final : public KernelControl {
- public:
-  std::uint64_t page_bytes() const override { return 4096; }
-  Task<void> invalidate_pages(std::uint64_t, std::vector<ByteRange>) override { co_return; }
-  Task<bool> raise_size(std::uint64_t, std::uint64_t) override { co_return true; }
-  Task<void> invalidate_entries(std::uint64_t, std::vector<std::string>) override { co_return; }
-  Task<void> prune(std::uint64_t) override { co_return; }
-  bool reaches_mount() const override { return false; }
-  Task<Result<Seen>> peek(Target) override { co_return fail(ENOTCONN); }
-  Task<Result<>> refresh(Target) override { co_return fail(ENOTCONN); }
-  Task<Result<>> lock_inode(Target) override { co_return fail(ENOTCONN); }
-  Task<Result<>> write_back(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
-  Task<Result<bool>> is_uptodate(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
-  Task<Result<bool>> drop_if_unused(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
-  Task<Result<PagesLeft>> drop_unused(Target, ByteRange) override { co_return fail(ENOTCONN); }
-  Task<Result<>> pass_copies(Target, std::uint64_t) override { co_return fail(ENOTCONN); }
-  Origin origin(std::uint32_t) const override { return Origin::application; }
-  Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t>) override {
-    co_return std::vector<std::uint32_t>();
-  }
-  void abandon_system_calls() override {}
-  void stop() override {}
-};
-
 /// The dead process's objects are taken down later, and must not change what its successor has found.
 Result<SharedTable> copy_of_table(int descriptor) {
   TRY(SharedTable copy, SharedTable::create("simulated"));
@@ -78,10 +54,11 @@ class SurvivingHost::ProcessEnd final : public KernelEnd {
   bool dead_ = false;
 };
 
-SurvivingHost::SurvivingHost(test::MountedNode::World world, Trace& trace, Random random, std::uint32_t journals)
+SurvivingHost::SurvivingHost(test::MountedNode::World world, Trace& trace, Random random, std::uint32_t journals,
+                             std::string name)
     : threads{.executor = world.executor,
               .trace = trace,
-              .host = "b",
+              .host = std::move(name),
               .random = random.split(),
               .last_id = kFirstSimulatedThread},
       connection(threads),
@@ -112,7 +89,7 @@ Result<> SurvivingHost::start_process(const VolumeFacts& volume, int ledger, int
   TRY(SharedTable ledger_table, copy_of_table(ledger));
   TRY(SharedTable loss_table, copy_of_table(losses));
   end_ = std::make_shared<ProcessEnd>(connection.end(), std::move(in_flight));
-  front_ = std::make_unique<Front>(world_.executor, end_, std::make_unique<UncachedKernel>(),
+  front_ = std::make_unique<Front>(world_.executor, end_, make_control(),
                                    restarts_ == 0 ? node_->filesystem.get() : nullptr, volume, settings_, Logger(log_));
   front_->continuity().use_records(std::move(ledger_table), std::move(loss_table));
   return {};

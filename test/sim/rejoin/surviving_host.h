@@ -1,18 +1,20 @@
 /// A host whose kernel and processes outlive its node. It replaces a lost incarnation in the steps of the mount
-/// process, with the production FUSE server. Its kernel caches nothing, so every call is a request.
+/// process, with the production FUSE server. By default its kernel caches nothing, so every call is a request.
 #pragma once
 
 #include <memory>
 
 #include "fs/fuse/front.h"
 #include "test/sim/kernel/connection.h"
+#include "test/sim/rejoin/uncached_kernel.h"
 #include "test/support/mounted_node.h"
 
 namespace corral::sim {
 
 class SurvivingHost {
  public:
-  SurvivingHost(test::MountedNode::World world, Trace& trace, Random random, std::uint32_t journals);
+  SurvivingHost(test::MountedNode::World world, Trace& trace, Random random, std::uint32_t journals,
+                std::string name = "b");
 
   Task<Result<>> mount();
   Task<Result<>> unmount();
@@ -29,6 +31,10 @@ class SurvivingHost {
   /// It is odd during an outage.
   std::uint64_t epoch() const { return epoch_; }
 
+  test::MountedNode& node() { return *node_; }
+
+  /// Called for each process.
+  std::function<std::unique_ptr<KernelControl>()> make_control = [] { return std::make_unique<UncachedKernel>(); };
   Threads threads;
   Connection connection;
 
