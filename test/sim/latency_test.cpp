@@ -225,6 +225,32 @@ TEST_CASE_METHOD(BusyDirectory, "a huge shared directory is not read ahead, nor 
   CHECK(cost.trips <= (iops == 500 ? 4 : 2));
 }
 
+TEST_CASE_METHOD(SlowCluster, "busy writers get longer turns, but a visitor does not wait for one", "[latency]") {
+  for (const auto& node : nodes)
+    node->device.set_latency({.least = 100us, .most = 100us});
+  const BlockNo top = must(create(first(), root(), "spool", directory()));
+  must(find(second(), root(), "spool"));
+  int names = 0;
+  Duration longest{};
+  const auto work = [&](std::uint32_t node, Duration pause) -> Task<void> {
+    for (const Time end = clock.now() + 4s; clock.now() < end;) {
+      const Time began = clock.now();
+      const auto created = co_await create((*this)[node], top, std::to_string(names++), regular());
+      CHECK(created.has_value());
+      if (node == 1) longest = std::max(longest, clock.now() - began);
+      co_await executor.sleep_for(pause);
+    }
+  };
+  const bool visits = GENERATE(false, true);
+  const std::uint64_t demotes = nodes[0]->filesystem->glocks().counters().demotes;
+  std::vector<Task<void>> tasks;
+  tasks.push_back(work(0, 500us));
+  tasks.push_back(work(1, visits ? 20ms : 500us));
+  together(std::move(tasks));
+  CHECK(longest < (visits ? 50ms : 300ms));
+  if (!visits) CHECK(nodes[0]->filesystem->glocks().counters().demotes - demotes < 30);
+}
+
 TEST_CASE("the size of a cluster's journal does not lengthen its replay", "[latency]") {
   SlowCluster cluster(128);
   const Journal& journal = *cluster.nodes[0]->filesystem->journal();

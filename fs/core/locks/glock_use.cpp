@@ -8,6 +8,8 @@ namespace {
 constexpr Duration kHoldToRead = std::chrono::milliseconds(2);
 constexpr Duration kLeastHoldToChange = std::chrono::milliseconds(25);
 constexpr Duration kMostHoldToChange = std::chrono::milliseconds(100);
+/// The turns of all nodes together, once they have grown.
+constexpr Duration kLongestRoundOfTurns = std::chrono::milliseconds(400);
 constexpr Duration kLeastBetweenChanges = std::chrono::milliseconds(1);
 constexpr Duration kMostBetweenChanges = std::chrono::milliseconds(10);
 }  // namespace
@@ -70,6 +72,12 @@ bool GlockUse::is_changing(Time now, const HandOverTime& hand_over) const {
   return now < changed_before_ + hand_over.between_changes();
 }
 
+void GlockUse::waited_for_writers(Duration waited, std::size_t nodes, const HandOverTime& hand_over) {
+  // A shorter wait was for a visitor, which has not used up its turn.
+  if (waited <= hand_over.hold_to_change()) return;
+  long_turn_ = std::min(2 * waited, kLongestRoundOfTurns / static_cast<int>(std::max<std::size_t>(nodes, 2)));
+}
+
 void GlockUse::note_streaming(Time now) {
   if (streaming_since_ < granted_at_) streaming_since_ = now;
   streaming_until_ = now + kMostBetweenChanges;
@@ -78,7 +86,7 @@ void GlockUse::note_streaming(Time now) {
 Time GlockUse::hold_time_end(Time now, const HandOverTime& hand_over, bool awaited) const {
   if (!operations_.has_hold_time) return granted_at_;
   if (streaming_since_ >= granted_at_ && now < streaming_until_) return streaming_since_ + hand_over.hold_to_change();
-  if (is_changing(now, hand_over)) return granted_at_ + hand_over.hold_to_change();
+  if (is_changing(now, hand_over)) return granted_at_ + std::max(hand_over.hold_to_change(), long_turn_);
   const bool reads = is_held() || awaited || now < idle_since_ + kBetweenReads;
   return reads ? granted_at_ + kHoldToRead : granted_at_;
 }

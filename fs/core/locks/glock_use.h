@@ -67,7 +67,13 @@ class GlockUse {
   /// True if the node needed EX when it last had the glock.
   bool expects_exclusive() const { return exclusive_expected_; }
   /// The node was granted a higher mode.
-  void granted(Time now) { granted_at_ = now; }
+  void granted(Time now) {
+    granted_at_ = now;
+    long_turn_ = {};
+  }
+  /// After granted(): the node has waited so long for other writers, among so many nodes. Writers that all stay busy
+  /// get longer and longer turns, which saves hand-overs. A node that only visits waits no longer for that.
+  void waited_for_writers(Duration waited, std::size_t nodes, const HandOverTime& hand_over);
   Time granted_at() const { return granted_at_; }
   /// When a holder last left, or the node was granted a higher mode.
   Time used_at() const { return std::max(granted_at_, idle_since_); }
@@ -98,6 +104,7 @@ class GlockUse {
   bool exclusive_expected_ = false;  ///< wanted before that unlock
   std::uint64_t data_version_ = 0;
   Time granted_at_{};
+  Duration long_turn_{};  ///< the hold time for a writer, if that is longer than the usual one
   Time streaming_since_{};
   Time streaming_until_{};
   Time idle_since_{};      ///< when the last holder left

@@ -93,11 +93,16 @@ Task<void> ModeChange::promote(GlockMode wanted) {
       glock_.use_.expects_exclusive() && mode == GlockMode::shared && operations_.expects_changes;
   const GlockMode asked = more_expected ? GlockMode::exclusive : mode;
   glock_.set_state(GlockState::promoting, wanted);
+  // A reader would have left this node the glock in shared mode.
+  const bool follows_writer = glock_.node_mode_ == GlockMode::unlocked && asked == GlockMode::exclusive;
+  const Time asked_at = glock_.now();
   const LockAnswer reply = co_await request_lock(asked, LockHow::wait);
   glock_.set_state(GlockState::pending);
   switch (reply.outcome) {
     case LockOutcome::granted:
       note_granted(asked, reply.value);
+      if (follows_writer)
+        glock_.use_.waited_for_writers(glock_.now() - asked_at, table_.lock_space_.nodes(), table_.hand_over_);
       if (more_expected) glock_.use_.expect_change();
       co_return;
     case LockOutcome::denied:
