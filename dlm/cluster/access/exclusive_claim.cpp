@@ -67,6 +67,7 @@ Task<Result<>> ExclusiveClaim::begin() {
           .health = 100,
           .fenced = before_.fenced,
           .rules = kRules,
+          .older_protocols = kOlderProtocols,
           .alone = true,
           .name = options_.name,
           .device = device_identity(area_.device().name())};

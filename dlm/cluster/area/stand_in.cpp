@@ -29,6 +29,7 @@ Slot stand_in_slot(Device& device, const Header& header, const View& view, NodeI
           .key = fencing_key(header.cluster, *member, way_of_stand_in(device, header)),
           .view = view.number,
           .protocol_version = kProtocolVersion,
+          .older_protocols = kOlderProtocols,
           .outlasted = true,
           .name = fmt::format("unknown-{}", id.value)};
 }
