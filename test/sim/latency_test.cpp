@@ -349,7 +349,7 @@ TEST_CASE_METHOD(SlowCluster, "readahead never returns bytes that have changed",
     const std::size_t length = must(first().files.read_with_readahead(file, offset, ahead.span().first(wanted)));
     REQUIRE(must(first().files.read(file, offset, plain.span().first(wanted))) == length);
     REQUIRE(std::memcmp(ahead.data(), plain.data(), length) == 0);
-    offset = length == 0 ? 0 : offset + length;
+    offset = length == 0 ? 0 : offset + length + (random.chance(1, 4) ? random.below(6000) : 0);
   }
 }
 

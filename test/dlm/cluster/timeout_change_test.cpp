@@ -99,6 +99,29 @@ TEST_CASE("every lease that a node has given out has ended before it is declared
   }
 }
 
+TEST_CASE("a process that has exited is not declared dead before the time that it has told the kernel", "[sim]") {
+  for (std::uint64_t seed = 1; seed <= sweep_seeds(40); ++seed) {
+    SimulatedCluster cluster({.seed = seed, .nodes = 3, .settings = {.failure_timeout_ms = 60'000}});
+    start_three(cluster);
+    cluster.run_for(cluster.random.between(5000, 7000) * 1ms);
+    const Member member = cluster.node(1).self();
+    Time promised{};
+    const auto note_promise = [&] {
+      promised = std::max(promised, cluster.node(1).membership->exit_unnoticed_until());
+      return false;
+    };
+    note_promise();
+    // Another node's death makes the victim announce shorter intervals.
+    cluster.kill(2);
+    cluster.run_until(cluster.random.below(800) * 1ms, note_promise);
+    CHECK(promised > cluster.clock.now());
+    cluster.kill(1);
+    INFO(cluster.describe());
+    REQUIRE(cluster.run_until(10s, [&] { return cluster.declared_dead.contains(member); }));
+    CHECK(cluster.clock.now() >= promised);
+  }
+}
+
 TEST_CASE("members restore the mount options that a command of an older release has dropped", "[sim]") {
   SimulatedCluster cluster({.nodes = 3, .settings = {.mount_options = "oncrash=restart"}});
   start_three(cluster);

@@ -43,6 +43,22 @@ TEST_CASE_METHOD(LedgerWithFile, "the ledger has what the kernel refers to") {
   CHECK(after_crash().surviving_handles.empty());
 }
 
+TEST_CASE_METHOD(LedgerWithFile, "a lasting lease stays in the ledger until a successor has noted it again") {
+  ledger.note_lasting_lease(BlockNo(1), "kept", kLedgerFile);
+  ledger.drop_leases(ledger.note_lasting_lease(BlockNo(1), "ended", kLedgerFile));
+  Ledger successor;
+  successor.use(SharedTable::open(FileDescriptor(dup(ledger.descriptor()))).value());
+  REQUIRE(after_crash().leases.size() == 1);
+  successor.note_lasting_lease(BlockNo(1), "kept", kLedgerFile);
+  CHECK(after_crash().leases.size() == 2);
+  successor.drop_inherited_leases();
+  const SavedFront saved = after_crash();
+  REQUIRE(saved.leases.size() == 1);
+  CHECK(saved.leases[0].name == "kept");
+  CHECK(saved.leases[0].threads.empty());
+  CHECK(saved.leases[0].until != Time::max());
+}
+
 TEST_CASE_METHOD(LedgerWithFile, "the ledger has the leases that may not have started") {
   const std::string name = std::string(254, 'n') + "!";
   ledger.note_lease(7, BlockNo(1), name, kLedgerFile);
