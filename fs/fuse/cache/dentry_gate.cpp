@@ -78,13 +78,29 @@ bool DentryLeases::is_due(Directory& directory, const Lease& lease) {
 
 Task<void> DentryLeases::settle_one(DirectoryRef directory, LeaseRef lease, Descriptors descriptors) {
   Executor& executor = context_.executor;
-  for (Duration pause = kWaitForThread;; pause = std::min(2 * pause, kBetweenLooksAtGate)) {
+  // The glock may be on a hung node, and the lease may expire meanwhile. So the lookup runs beside this loop.
+  using Verdict = std::optional<Result<bool>>;
+  const auto judge = [](Task<Result<bool>> renewing, std::shared_ptr<Verdict> verdict,
+                        DirectoryRef gate) -> Task<void> {
+    *verdict = co_await std::move(renewing);
+    gate->changed.notify_all();
+  };
+  std::shared_ptr<Verdict> is_renewed;
+  for (Duration pause = kWaitForThread;;) {
     co_await try_to_expire(directory, lease, descriptors);
     if (!is_due(*directory, *lease)) co_return;
-    const Result<bool> is_renewed = co_await renew(lease);
-    if (is_renewed.value_or(false)) co_return;
-    if (is_renewed) break;
+    if (!is_renewed) {
+      is_renewed = std::make_shared<Verdict>();
+      context_.spawn(judge(renew(lease), is_renewed, directory));
+    }
+    if (!*is_renewed) co_await directory->changed.wait_until(executor.now() + kBetweenLooksAtGate);
+    const Verdict verdict = *is_renewed;
+    if (!verdict) continue;
+    if (verdict->value_or(false)) co_return;
+    if (*verdict) break;
+    is_renewed = nullptr;
     co_await executor.sleep_for(pause);
+    pause = std::min(2 * pause, kBetweenLooksAtGate);
   }
   // The thread of a removal may have left its call. That spares a name which was given to another inode.
   co_await replies_.look_for_threads();
@@ -139,9 +155,13 @@ std::optional<BlockNo> DentryLeases::note_own_lookup(Name name, KernelControl::O
 /// asking for attributes (setattr_prepare(), __check_sticky()), so it must have the present owner too.
 Task<Result<bool>> DentryLeases::renew(LeaseRef lease) {
   const Result<Entry> entry = co_await context_.filesystem->operations().names.lookup(lease->directory, lease->name);
-  // The node may be losing its disk, and its mounts must stay.
-  if (!entry && entry.error().kind() == ErrorKind::device) co_return std::unexpected(entry.error());
-  if (!entry) co_return false;
+  if (!entry) {
+    const Error& error = entry.error();
+    const bool is_gone = error.code() == ENOENT || error.code() == ESTALE || error.kind() == ErrorKind::corrupt;
+    // After any other error the node may be losing its disk or its locks, and its mounts must stay.
+    if (is_gone && !context_.filesystem->volume().withdrawn) co_return false;
+    co_return std::unexpected(error);
+  }
   const Attributes& found = entry->attributes;
   const auto generation = static_cast<std::uint32_t>(context_.references.generation_of(found.inode, found.generation));
   context_.references.forget(context_.filesystem, context_.numbers.to_node(found.inode), 1);

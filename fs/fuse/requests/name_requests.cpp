@@ -80,7 +80,13 @@ Task<void> NameRequests::lookup(Request request) {
   } else {
     validity.attributes_seconds = context_.caches.tell(entry->attributes);
   }
-  request.succeed_with(context_.encode(*entry, validity));
+  fuse_entry_out out = context_.encode(*entry, validity);
+  // A jiffy spares the rest of this walk a GETATTR, as in encode().
+  if (const BlockNo found = entry->attributes.inode;
+      S_ISDIR(out.attr.mode) && context_.caches.context().grants_leases && context_.references.is_exact(found) &&
+      context_.caches.leases().attribute_timeout(found) > Duration{})
+    out.attr_valid_nsec = 1;
+  request.succeed_with(out);
 }
 
 Task<void> NameRequests::reply_new_entry(Request request, std::string name, Result<Entry> entry) {

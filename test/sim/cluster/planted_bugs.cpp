@@ -11,7 +11,7 @@ namespace corral::sim {
 
 namespace {
 constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
-    {"assumed-reply", "kernel-names", 1},
+    {"assumed-reply", "kernel-names", 11},
     {"cached-header", "power", 6},
     {"careless-reader", "any", 6},
     {"copy-as-original", "copies", 1},
@@ -42,7 +42,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"impatient-pin", "kernel-b", 16},
     {"leaked-block", "any", 2},
     {"lease-left-behind", "kernel-names", 1},
-    {"lingering-removal", "kernel-names", 1},
+    {"lingering-removal", "kernel-names", 11},
     {"lost-revoke", "power", 17, 1},
     {"lost-statfs-change", "any", 1},
     {"lost-wakeup", "any", 1},
@@ -57,7 +57,7 @@ constexpr std::array<KnownFinding, CORRAL_PLANTED_BUGS> kFindings = {{
     {"raise-without-barrier", "kernel-b", 14},
     {"read-lock-gap", "rejoin", 1},
     {"release-by-owner", "kernel-kills", 34},
-    {"renewed-owner", "kernel-names", 1},
+    {"renewed-owner", "kernel-names", 6},
     {"replay-ignores-revokes", "power", 5, 1},
     {"replay-skips-blocks", "any", 3},
     {"replay-skips-flush", "any", 7},

@@ -133,17 +133,35 @@ class NameSimulation {
         [&at, from, to, exchanges](DentryCache::Call call) { return at.cache.rename(call, from, to, exchanges); });
   }
 
+  /// Looks through both hosts in turn while the path changes.
+  Task<void> watch(NamePath path) {
+    Thread first(hosts_[0]->host.threads, {});
+    Thread second(hosts_[1]->host.threads, {});
+    for (Duration pause = std::chrono::microseconds(100); changing_.contains(path); pause *= 2) {
+      co_await executor_.sleep_for(pause);
+      co_await look(*hosts_[0], first, path);
+      co_await look(*hosts_[1], second, path);
+    }
+  }
+
   Task<void> change(CachingHost& at, Thread& thread) {
     const NamePath from = any_path();
     const NamePath to = any_path();
     if (!races_ && (changing_.contains(from) || changing_.contains(to))) co_return;
     changing_.insert({from, to});
+    Scope watching(executor_);
+    if (random_.chance(1, 3)) {
+      for (int times = 0; times < 10; ++times)
+        co_await look(at, thread, from);
+      watching.spawn(watch(from));
+    }
     const Result<> changed = co_await change_paths(at, thread, from, to);
     if (!changed && !races_) fail_run(fmt::format("t{}: a change fails: {}", thread.id, changed.error().describe()));
     for (const NamePath& path : {from, to}) {
       oracle_.end_change(path);
       changing_.erase(path);
     }
+    co_await watching.join();
   }
 
   /// A thread may compute for a while after each call, so that nothing shows whether it has applied its reply.

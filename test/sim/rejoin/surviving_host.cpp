@@ -142,7 +142,8 @@ Task<Result<>> SurvivingHost::crash() {
   threads.trace.line(threads.host, "fault", "the process crashes");
   end_->die();
   const std::unique_ptr<Front> dead = std::move(front_);
-  const SavedConnection saved = dead->connection().agreement();
+  SavedConnection saved = dead->connection().agreement();
+  saved.reaches_mount = false;  // there is no real superblock to reach again
   CO_TRY_VOID(start_process(saved.volume, dead->continuity().ledger().descriptor(), dead->continuity().loss_record()));
   if (node_) node_->filesystem->volume().withdraw(Error(EIO, "crashed", ErrorKind::device));
   dead->connection().disconnect();
