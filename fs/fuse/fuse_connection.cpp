@@ -244,6 +244,8 @@ void FuseConnection::take_agreement(std::uint32_t minor, std::uint64_t flags) {
   context_.caches.context().recent_kernel = minor >= protocol::kMinorOfPrune && context_.settings.trusts_version;
   context_.caches.context().notification_locks = context_.settings.notification_locks;
   context_.caches.context().grants_leases = context_.settings.grants_leases && context_.caches.shared();
+  context_.caches.context().expires_entries =
+      (flags & protocol::kHasExpireOnly) != 0 && context_.settings.notification_locks;
   context_.caches.context().locks_eof_page = context_.settings.locks_eof_page;
   context_.caches.context().maps_direct_handles = (flags & protocol::kDirectIoAllowMmap) != 0;
   context_.caches.context().has_parallel_writes =

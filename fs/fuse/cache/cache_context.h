@@ -93,6 +93,8 @@ struct CacheContext {
   bool notification_locks = true;
   /// Dentries get leases (dentry_leases.h). The kernel's trial tells.
   bool grants_leases = false;
+  /// KernelControl::expire_entries() is available.
+  bool expires_entries = false;
   /// An append keeps the page that holds the EOF locked until its reply, even if that page is up to date ("fuse: update
   /// i_size before unlocking the EOF folio in write-through writes"). The kernel's trial tells.
   bool locks_eof_page = false;

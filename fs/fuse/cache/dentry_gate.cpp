@@ -4,7 +4,8 @@
 // what is mounted on a dentry that is still true. So it is the last of three steps:
 //
 // 1. expire(): the server walks the name itself, and replies to that LOOKUP with the timeout 0. This needs no lock
-//    and no glock of the inode. But a reply that is applied later would set the timeout again.
+//    and no glock of the inode. But a reply that is applied later would set the timeout again. For many names it first
+//    tries notifications that only expire them.
 // 2. renew(): otherwise the server looks the name up. If nothing has changed, the lease is valid again.
 // 3. invalidate(): otherwise the dentry is stale, and no reply can revive it once it is unhashed.
 #include <algorithm>
@@ -19,6 +20,9 @@ namespace {
 constexpr Duration kWaitForThread = std::chrono::milliseconds(2);
 /// For speed only: a walk that takes longer may be waiting for the directory's lock, because the dentry was evicted.
 constexpr Duration kWaitForWalk = std::chrono::milliseconds(100);
+/// For speed only: so many walks are worth a notification. While that waits for the directory's lock, so do lookups.
+constexpr std::size_t kLeastLeasesToNotify = 16;
+constexpr Duration kWaitForEachNotification = std::chrono::microseconds(200);
 /// These end a deadlock with ESTALE. The kernel repeats a call only once (retry_estale()), and then waits at the gate
 /// without the lock. So a thread that was refused waits much longer.
 constexpr Duration kWaitForLock = std::chrono::seconds(2);
@@ -59,6 +63,8 @@ Task<void> DentryLeases::settle(DirectoryRef directory) {
   std::vector<LeaseRef> revoked;
   for (const auto& [name, lease] : directory->leases)
     if (lease->state == State::revoked) revoked.push_back(lease);
+  if (revoked.size() >= kLeastLeasesToNotify && context_.expires_entries)
+    co_await try_to_expire_together(directory, revoked);
   auto descriptors = std::make_shared<Descriptors::element_type>();
   for (const LeaseRef& lease : revoked)
     co_await settle_one(directory, lease, descriptors);
@@ -68,6 +74,34 @@ Task<void> DentryLeases::settle(DirectoryRef directory) {
   if (!context_.cut_off) directory->settled = round;
   directory->is_settling = false;
   directory->refused.clear();
+  directory->changed.notify_all();
+}
+
+Task<void> DentryLeases::try_to_expire_together(DirectoryRef directory, std::vector<LeaseRef> leases) {
+  co_await replies_.look_for_threads();
+  std::erase_if(leases,
+                [&](const LeaseRef& lease) { return !is_due(*directory, *lease) || has_unapplied_replies(*lease); });
+  if (leases.empty() || std::exchange(directory->is_notifying, true)) co_return;
+  Executor& executor = context_.executor;
+  const Time give_up =
+      executor.now() + std::min(static_cast<int>(leases.size()) * kWaitForEachNotification, kWaitForWalk);
+  context_.spawn(expire_together(directory, std::move(leases)));
+  while (directory->is_notifying && executor.now() < give_up)
+    co_await directory->changed.wait_until(give_up);
+}
+
+Task<void> DentryLeases::expire_together(DirectoryRef directory, std::vector<LeaseRef> leases) {
+  std::vector<std::string> names;
+  std::vector<std::uint32_t> renewals;
+  for (const LeaseRef& lease : leases) {
+    names.push_back(lease->name);
+    renewals.push_back(lease->renewals);
+  }
+  const Result<> expired =
+      co_await context_.control.expire_entries(context_.numbers.to_node(directory->address), std::move(names));
+  for (const auto& [lease, before] : std::views::zip(leases, renewals))
+    if (expired && lease->renewals == before && !has_unapplied_replies(*lease)) end(lease);
+  directory->is_notifying = false;
   directory->changed.notify_all();
 }
 
@@ -201,10 +235,10 @@ Task<Result<>> DentryLeases::suspend() {
       static_cast<void>(co_await pass_gate(directory, 0));
   }
   if (by_inode_.empty()) co_return Result<>{};
-  co_return fail(
-      EBUSY,
-      "a process has been computing since it looked up inode {}, whose dentry must expire first; try again later",
-      by_inode_.begin()->first.value);
+  co_return fail(EBUSY,
+                 "a process has been computing since it used the name of inode {}, whose dentry must expire first; try "
+                 "again later",
+                 by_inode_.begin()->first.value);
 }
 
 }  // namespace corral

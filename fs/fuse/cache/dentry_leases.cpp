@@ -12,8 +12,9 @@ namespace corral {
 namespace {
 /// With its records a lease takes about 500 bytes, so leases take at most a quarter of cache=.
 constexpr std::size_t kCacheBytesPerLease = 2048;
-/// After a rejoin the first walk through a directory waits until all its leases have ended.
-constexpr std::size_t kMostLeasesInDirectory = 4096;
+/// One call may have to wait until all leases of a directory have ended. A walk ends one, and a notification many.
+constexpr std::size_t kMostLeasesToWalk = 512;
+constexpr std::size_t kMostLeasesToNotify = 8192;
 /// For speed only. Ending a lease costs about as much as these LOOKUPs, so a busy inode loses at most half its speed.
 constexpr std::uint8_t kLookupsAfterRevocation = 8;
 /// The kernel rounds a timeout up to a jiffy, and trusts the attributes through the last one (fuse_time_to_jiffies(),
@@ -87,7 +88,7 @@ void DentryLeases::inherit(Lease& heir, const Lease& from) {
 }
 
 bool DentryLeases::grant(Name name, const Attributes& found, std::uint32_t thread) {
-  // A scan uses each name once, so the LOOKUP that makes the inode known gives no lease.
+  // A scan uses each name once or twice, so the first LOOKUPs give no lease.
   KnownToKernel* known = caches_.find(found.inode);
   if (known == nullptr || name.name == "." || name.name == "..") return false;
   Directory* directory = find(name.directory);
@@ -100,8 +101,9 @@ bool DentryLeases::grant(Name name, const Attributes& found, std::uint32_t threa
   const std::vector<LeaseRef> earlier = S_ISDIR(found.mode) ? leases_of(found.inode) : std::vector<LeaseRef>();
   const bool is_on_record = std::ranges::contains(leases_of(name), found.inode, &Lease::inode);
   if (earlier.empty() && !is_on_record) {
+    const std::size_t most_in_directory = context_.expires_entries ? kMostLeasesToNotify : kMostLeasesToWalk;
     const bool is_full = by_inode_.size() >= context_.cache_bytes / kCacheBytesPerLease ||
-                         (directory != nullptr && directory->leases.size() >= kMostLeasesInDirectory);
+                         (directory != nullptr && directory->leases.size() >= most_in_directory);
     if (!may_grant || is_full) return false;
     if (known->lookups_before_lease != 0) {
       --known->lookups_before_lease;

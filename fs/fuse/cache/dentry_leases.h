@@ -106,6 +106,7 @@ class DentryLeases {
     std::uint64_t revocations = 0;
     std::uint64_t settled = 0;  ///< the gate is open if this equals `revocations`
     bool is_settling = false;
+    bool is_notifying = false;  ///< expire_together() runs
     std::map<std::string, Walk, std::less<>> walks;
     std::optional<Time> awaits_lock_since;
     std::set<std::uint32_t> refused;  ///< the threads that have got ESTALE in this round
@@ -127,6 +128,8 @@ class DentryLeases {
 
   bool is_due(Directory& directory, const Lease& lease);
   Task<void> settle(DirectoryRef directory);
+  Task<void> try_to_expire_together(DirectoryRef directory, std::vector<LeaseRef> leases);
+  Task<void> expire_together(DirectoryRef directory, std::vector<LeaseRef> leases);
   Task<void> settle_one(DirectoryRef directory, LeaseRef lease, Descriptors descriptors);
   Task<void> expire(DirectoryRef directory, LeaseRef lease, Descriptors descriptors);
   Task<void> try_to_expire(DirectoryRef directory, LeaseRef lease, Descriptors descriptors);

@@ -358,8 +358,8 @@ void KernelCaches::note_created(const Attributes& attributes, BlockNo directory)
   known->size.will_instantiate(attributes.size_bytes);
   known->permissions = permissions_of(attributes);
   if (S_ISREG(attributes.mode)) known->created_in = directory;
-  // A temporary file is looked up once, to be renamed or removed.
-  known->lookups_before_lease = S_ISDIR(attributes.mode) ? 0 : 1;
+  // A temporary file is looked up a few times, to get its attributes and its final name.
+  known->lookups_before_lease = S_ISDIR(attributes.mode) ? 1 : 2;
 }
 
 std::uint64_t KernelCaches::tell_unconditionally(const Attributes& attributes, Stamp read_at) {

@@ -48,7 +48,7 @@ std::uint64_t wanted_flags(const FrontSettings& settings, bool shared, bool serv
   if (settings.outlasts_request_timeout) flags |= protocol::kRequestTimeout;
   // With the writeback cache the kernel owns i_size and the timestamps, and never sees another node's changes. The
   // kernel also caches the dentries of a READDIRPLUS reply even if the directory has changed in the meantime.
-  if (shared) return flags;
+  if (shared) return flags | protocol::kHasExpireOnly;
   flags |= FUSE_DO_READDIRPLUS | FUSE_READDIRPLUS_AUTO;
   if (settings.writeback_cache) flags |= FUSE_WRITEBACK_CACHE;
   return flags;

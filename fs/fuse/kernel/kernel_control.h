@@ -49,6 +49,10 @@ class KernelControl {
   virtual Task<bool> raise_size(std::uint64_t node, std::uint64_t size) = 0;
   /// NOTIFY_INVAL_ENTRY for each name. See CacheContext::notification_locks.
   virtual Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) = 0;
+  /// The same with FUSE_EXPIRE_ONLY: the dentries stay, with the timeout 0 (fuse_reverse_inval_entry()).
+  virtual Task<Result<>> expire_entries(std::uint64_t /*directory*/, std::vector<std::string> /*names*/) {
+    co_return fail(EOPNOTSUPP);
+  }
   /// See CacheContext::pass_directory_lock(). No dentry can have a name above NAME_MAX, so none is invalidated. "."
   /// would not do, because start_removing_noperm() refuses it before it takes the lock (commit c9ba789dad15).
   Task<void> pass_directory_lock(std::uint64_t directory) {

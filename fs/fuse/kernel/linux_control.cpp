@@ -44,6 +44,20 @@ Result<> result_of(int error) {
   return error == 0 ? Result<>{} : fail(error);
 }
 
+/// Returns an errno value. A name without a dentry is no error.
+int notify_entries(std::uint64_t directory, const std::vector<std::string>& names, std::uint32_t flags,
+                   const KernelEnd& kernel) {
+  int last_error = 0;
+  for (const std::string& name : names) {
+    protocol::NotifyEntry out{
+        .parent = directory, .name_bytes = static_cast<std::uint32_t>(name.size()), .flags = flags};
+    const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {const_cast<char*>(name.c_str()), name.size() + 1}}};
+    if (const int error = kernel.notify(FUSE_NOTIFY_INVAL_ENTRY, parts); error != 0 && error != ENOENT)
+      last_error = error;
+  }
+  return last_error;
+}
+
 /// A LinuxControl::Function whose requests count as the server's own.
 auto on_mount(std::shared_ptr<OwnMount> mount, auto function) {
   return [mount = std::move(mount), function = std::move(function)](FileDescriptor& closed_later) {
@@ -228,16 +242,12 @@ Task<bool> LinuxControl::raise_size(std::uint64_t node, std::uint64_t size) {
 }
 
 Task<void> LinuxControl::invalidate_entries(std::uint64_t directory, std::vector<std::string> names) {
-  co_await notify(directory, [directory, names = std::move(names)](const KernelEnd& kernel) {
-    for (const std::string& name : names) {
-      fuse_notify_inval_entry_out out{};
-      out.parent = directory;
-      out.namelen = static_cast<std::uint32_t>(name.size());
-      const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {const_cast<char*>(name.c_str()), name.size() + 1}}};
-      kernel.notify(FUSE_NOTIFY_INVAL_ENTRY, parts);
-    }
-    return 0;
-  });
+  co_await notify(directory, std::bind_front(notify_entries, directory, std::move(names), 0));
+}
+
+Task<Result<>> LinuxControl::expire_entries(std::uint64_t directory, std::vector<std::string> names) {
+  co_return result_of(
+      co_await notify(directory, std::bind_front(notify_entries, directory, std::move(names), protocol::kExpireOnly)));
 }
 
 /// A walk over a large tree calls this for each inode. The calls share one helper thread, however slow that is.
@@ -575,7 +585,10 @@ void LinuxControl::note_own_request(std::uint32_t thread, bool is_pending) {
 
 Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::uint32_t> threads) {
   const auto look = [found = std::move(threads)](FileDescriptor&) mutable {
-    std::erase_if(found, [](std::uint32_t thread) { return !has_exited(thread) && !sleeps_outside_fuse(thread); });
+    std::erase_if(found, [](std::uint32_t thread) {
+      const bool is_zombie = process_status(std::to_string(thread)).contains("\nState:\tZ");
+      return !is_zombie && !has_exited(thread) && !sleeps_outside_fuse(thread);
+    });
     return found;
   };
   co_return (co_await run<std::vector<std::uint32_t>>(others_, 0, look)).value_or(std::vector<std::uint32_t>());

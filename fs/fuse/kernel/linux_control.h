@@ -45,6 +45,7 @@ class LinuxControl final : public KernelControl {
   Task<void> invalidate_pages(std::uint64_t node, std::vector<ByteRange> ranges) override;
   Task<bool> raise_size(std::uint64_t node, std::uint64_t size) override;
   Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) override;
+  Task<Result<>> expire_entries(std::uint64_t directory, std::vector<std::string> names) override;
   Task<void> prune(std::uint64_t node) override;
   Task<void> prune_all(std::vector<std::uint64_t> nodes) override;
   bool counts_pages() const override { return counts_pages_; }

@@ -54,6 +54,17 @@ constexpr std::uint32_t kMinorOfLinux61 = 37;
 constexpr std::uint32_t kOpenParallelWrites = 1U << 6;
 constexpr std::uint32_t kMinorOfLinux612 = 41;
 
+/// FUSE_HAS_EXPIRE_ONLY (Linux 6.5) says that NOTIFY_INVAL_ENTRY knows FUSE_EXPIRE_ONLY. Older kernels ignore that
+/// flag.
+constexpr std::uint64_t kHasExpireOnly = std::uint64_t{1} << 35;
+constexpr std::uint32_t kExpireOnly = 1;
+/// fuse_notify_inval_entry_out
+struct NotifyEntry {
+  std::uint64_t parent;
+  std::uint32_t name_bytes;
+  std::uint32_t flags;
+};
+
 /// The error for a LOOKUP that cannot be served now. After any other error the kernel drops the dentry that it was
 /// revalidating, and detaches every mount on it and below it (fuse_dentry_revalidate(), d_invalidate()). Kernels before
 /// Linux 6.6 may make that exception only for ENOMEM.

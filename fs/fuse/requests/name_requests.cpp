@@ -80,11 +80,14 @@ Task<void> NameRequests::lookup(Request request) {
   } else {
     validity.attributes_seconds = context_.caches.tell(entry->attributes);
   }
+  // The same call then sends a GETATTR, which proves that its thread has applied the lease.
+  const bool gives_lease = context_.caches.shared() && validity.names_seconds != 0;
+  if (gives_lease) validity.attributes_seconds = 0;
   fuse_entry_out out = context_.encode(*entry, validity);
   // A jiffy spares the rest of this walk a GETATTR, as in encode().
-  if (const BlockNo found = entry->attributes.inode;
-      S_ISDIR(out.attr.mode) && context_.caches.context().grants_leases && context_.references.is_exact(found) &&
-      context_.caches.leases().attribute_timeout(found) > Duration{})
+  const BlockNo found = entry->attributes.inode;
+  if (S_ISDIR(out.attr.mode) && !gives_lease && context_.caches.context().grants_leases &&
+      context_.references.is_exact(found) && context_.caches.leases().attribute_timeout(found) > Duration{})
     out.attr_valid_nsec = 1;
   request.succeed_with(out);
 }

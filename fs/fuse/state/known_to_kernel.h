@@ -23,7 +23,7 @@ struct KnownToKernel {
   Permissions permissions;       ///< as last told
   bool attributes = false;       ///< the kernel may have been told attributes since the last invalidation
   bool met_writer = false;       ///< for speed only: another node's writer has taken the pages from an open handle
-  std::uint8_t lookups_before_lease = 0;  ///< for speed only: so many LOOKUPs give no dentry lease
+  std::uint8_t lookups_before_lease = 1;  ///< for speed only: so many LOOKUPs give no dentry lease
   Time contended_until{};                 ///< for speed only: another node has just changed this directory
   std::weak_ptr<CachedFile> file;
 };

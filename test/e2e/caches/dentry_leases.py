@@ -17,6 +17,8 @@ import support
 from cluster import read, together, write
 
 NAMES = ("a/x", "a/y", "b/x", "b/z")
+STAT, OPEN_PATH = "os.stat(sys.argv[1])", "os.open(sys.argv[1], os.O_PATH)"
+COMPUTE, EXIT = "while True: pass", "os._exit(0)"
 
 
 def requests(node):
@@ -34,6 +36,21 @@ def lease(node, *names):
     before = lookups(node)
     os.stat(node.path(*names))
     assert lookups(node) == before, f"{names} has no lease"
+
+
+@contextlib.contextmanager
+def last_user(maker, node, name, use, then):
+    """A process whose last request is the LOOKUP that gives a new file its lease."""
+    write(maker.path(name), b"old")
+    for _ in range(2):
+        os.stat(node.path(name))
+    program = f"import os, sys; {use}; print(flush=True)\n{then}"
+    with subprocess.Popen([sys.executable, "-c", program, node.path(name)], stdout=subprocess.PIPE) as user:
+        try:
+            assert user.stdout and user.stdout.readline()
+            yield
+        finally:
+            user.kill()
 
 
 def as_user(uid, call, *arguments):
@@ -55,7 +72,8 @@ class Names(cluster.ClusterTest):
         self.mount_all()
         for story in (self.remembered, self.never_old, self.changed_beside_a_creator, self.directories_never_old,
                       self.unleased, self.sleeper, self.mount_stays, self.racing_creators, self.new_owner,
-                      self.new_acl, self.true_dentries_stay, self.beside_the_lock):
+                      self.new_acl, self.true_dentries_stay, self.beside_the_lock, self.many_at_once,
+                      self.paused_changer):
             with self.subTest(story.__name__):
                 story(*self.nodes)
         self.umount_all()
@@ -208,14 +226,9 @@ class Names(cluster.ClusterTest):
 
     def true_dentries_stay(self, one, two):
         """A lease ends with the file's glock, also if the thread that got it has been computing since."""
-        program = "import os, sys; os.stat(sys.argv[1]); print(flush=True)\nwhile True: pass"
-        for name in ("bound", "computing"):
-            write(one.path(name), b"old")
-            os.stat(two.path(name))
-        with subprocess.Popen([sys.executable, "-c", program, two.path("computing")], stdout=subprocess.PIPE) as busy, \
-                contextlib.ExitStack() as stack:
-            stack.callback(busy.kill)
-            assert busy.stdout and busy.stdout.readline()
+        with contextlib.ExitStack() as stack:
+            write(one.path("bound"), b"old")
+            stack.enter_context(last_user(one, two, "computing", OPEN_PATH, COMPUTE))
             for name in ("bound", "computing"):
                 lease(two, name)
                 file = stack.enter_context(open(two.path(name), "rb", buffering=0))
@@ -248,6 +261,41 @@ class Names(cluster.ClusterTest):
                         self.assertEqual(os.stat(two.path("held", name)).st_size, 5)
 
             together(work, ("first", "second", "replacer"))
+
+    def many_at_once(self, one, two):
+        """The first call after the other node's `chmod *` does not walk each name."""
+        os.mkdir(one.path("many"))
+        names = [str(number) for number in range(1000)]
+        for name in names:
+            write(two.path("many", name), b"")
+        for name in names * 4:
+            os.stat(two.path("many", name))
+        for name in names:
+            os.chown(one.path("many", name), 2001, 0)
+        before = requests(two)
+        self.assertEqual(os.stat(two.path("many", "0")).st_uid, 2001)
+        can_expire = tuple(map(int, os.uname().release.split(".")[:2])) >= (6, 5)
+        self.assertLess((requests(two) - before)["LOOKUP"], 300 if can_expire else 600)
+        for name in names:
+            with contextlib.chdir(two.path("many")):
+                as_user(2001, os.chmod, name, 0o600)
+
+    def paused_changer(self, one, two):
+        """A lease ends without the node that has taken the glock, so other names do not wait for that node."""
+        os.mkdir(one.path("paused"))
+        write(two.path("paused", "other"), b"")
+        for number, (use, then) in enumerate(((STAT, COMPUTE), (OPEN_PATH, EXIT))):
+            with last_user(one, two, f"paused/{number}", use, then):
+                lease(two, "paused", "other")
+                os.chmod(one.path("paused", str(number)), 0o600)
+                one.send_signal(signal.SIGSTOP)
+                try:
+                    one.wait_until_stopped()
+                    os.stat(two.path("paused", "other"))
+                finally:
+                    one.send_signal(signal.SIGCONT)
+                self.assertEqual(os.stat(one.path("paused", str(number))).st_mode & 0o777, 0o600)
+        self.assertNotIn("fenced", two.said())
 
     def replace_beside(self, event):
         """The second node has leases when the event happens to it. The first one changes the names meanwhile."""

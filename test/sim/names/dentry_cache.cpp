@@ -310,11 +310,11 @@ Task<Result<>> DentryCache::rename(Call call, Path from, Path to, bool exchange)
   co_return Result<>{};
 }
 
-Task<void> DentryCache::invalidate_entry(Thread& thread, InodeRef directory, std::string name) {
+Task<void> DentryCache::invalidate_entry(Thread& thread, InodeRef directory, std::string name, bool only_expires) {
   Lock lock;
   co_await lock.take(thread, directory, kExclusive);
   if (const DentryRef dentry = hashed(directory, name)) {
-    unhash(dentry);
+    if (!only_expires) unhash(dentry);
     dentry->has_lease = false;
   }
 }

@@ -72,7 +72,7 @@ class DentryCache {
   /// fuse_do_getattr()
   Task<Result<fuse_attr>> get_attributes(Thread& thread, InodeRef inode);
   /// fuse_reverse_inval_entry()
-  Task<void> invalidate_entry(Thread& thread, InodeRef directory, std::string name);
+  Task<void> invalidate_entry(Thread& thread, InodeRef directory, std::string name, bool only_expires);
 
  private:
   static constexpr std::uint64_t kExclusive = 1000;

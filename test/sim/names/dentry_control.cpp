@@ -3,10 +3,10 @@
 namespace corral::sim {
 
 namespace {
-Task<Result<bool>> notify_entries(DentryCache& cache, std::vector<std::string> names, Thread& thread,
+Task<Result<bool>> notify_entries(DentryCache& cache, std::vector<std::string> names, bool only_expires, Thread& thread,
                                   DentryCache::InodeRef directory) {
   for (const std::string& name : names)
-    co_await cache.invalidate_entry(thread, directory, name);
+    co_await cache.invalidate_entry(thread, directory, name, only_expires);
   co_return true;
 }
 
@@ -38,8 +38,14 @@ Task<void> DentryControl::help(std::shared_ptr<Process> process, std::unique_ptr
 }
 
 Task<void> DentryControl::invalidate_entries(std::uint64_t directory, std::vector<std::string> names) {
-  const Body body = std::bind_front(notify_entries, std::ref(cache_), std::move(names));
+  const Body body = std::bind_front(notify_entries, std::ref(cache_), std::move(names), false);
   static_cast<void>(co_await run(directory, Origin::other_call, body));
+}
+
+Task<Result<>> DentryControl::expire_entries(std::uint64_t directory, std::vector<std::string> names) {
+  const Body body = std::bind_front(notify_entries, std::ref(cache_), std::move(names), true);
+  CO_TRY_VOID(co_await run(directory, Origin::other_call, body));
+  co_return Result<>{};
 }
 
 Task<Result<KernelControl::Seen>> DentryControl::peek(Target target) {

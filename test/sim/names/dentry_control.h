@@ -19,6 +19,7 @@ class DentryControl final : public UncachedKernel {
 
   bool reaches_mount() const override { return true; }
   Task<void> invalidate_entries(std::uint64_t directory, std::vector<std::string> names) override;
+  Task<Result<>> expire_entries(std::uint64_t directory, std::vector<std::string> names) override;
   Task<Result<Seen>> peek(Target target) override;
   Task<Result<>> refresh(Target target) override;
   Task<Result<bool>> revalidate(Target directory, std::string name, std::uint64_t inode) override;

@@ -40,6 +40,7 @@ class NameSimulation {
     disk_.keep_no_history();
     for (const char* name : {"a", "b"}) {
       hosts_.push_back(std::make_unique<CachingHost>(world_, trace_, random_.split(), name, pace_));
+      if (random_.chance(2, 3)) hosts_.back()->host.later_flags = protocol::kHasExpireOnly;
       hosts_.back()->cache.on_unhashed = [this](const std::string& unhashed) {
         if (unhashed.starts_with("fixed")) fail_run("the mounts on " + unhashed + " are detached");
       };
@@ -47,6 +48,8 @@ class NameSimulation {
     for (const char* directory : {"fixed-0", "fixed-1"})
       for (const char* name : {"0", "1", "2", "fixed"})
         paths_.push_back({directory, name});
+    while (crowd_.size() < 16)
+      crowd_.push_back({"fixed-0", fmt::format("fixed-{}", crowd_.size() + 2)});
   }
 
   SimulationReport run() {
@@ -180,6 +183,20 @@ class NameSimulation {
     }
   }
 
+  /// One host gets leases for a whole directory, and the other one takes all their glocks.
+  Task<void> revoke_many(bool first_takes) {
+    CachingHost& user = *hosts_[first_takes ? 1 : 0];
+    CachingHost& taker = *hosts_[first_takes ? 0 : 1];
+    Thread using_thread(user.host.threads, {});
+    Thread taking_thread(taker.host.threads, {});
+    for (const NamePath& path : crowd_)
+      for (int times = 0; times < 10; ++times)
+        co_await look(user, using_thread, path);
+    for (const NamePath& path : crowd_)
+      if (const Result<> changed = co_await chown(taker, taking_thread, path); !changed)
+        fail_run("chown fails: " + changed.error().describe());
+  }
+
   Task<void> lose_node() {
     SurvivingHost& host = hosts_[1]->host;
     co_await executor_.sleep_for(any_delay(random_, std::chrono::seconds(1)));
@@ -205,8 +222,8 @@ class NameSimulation {
   }
 
   /// No call is in flight, so even an owner that the kernel does not ask for must be right.
-  Task<Result<>> compare_all() {
-    for (const NamePath& path : paths_) {
+  Task<Result<>> compare(const std::vector<NamePath>& paths) {
+    for (const NamePath& path : paths) {
       CO_TRY(const std::uint32_t owner, co_await true_owner(path));
       oracle_.reset(path, owner);
       for (const auto& at : hosts_) {
@@ -230,10 +247,16 @@ class NameSimulation {
       made.mode = S_IFDIR | 0777;
       CO_TRY(const Entry directory, co_await node.operations().names.create(node.root(), name, made, {}));
       directories_[name] = directory.attributes.inode;
+    }
+    std::vector<NamePath> files = crowd_;
+    files.insert(files.end(), {{"fixed-0", "fixed"}, {"fixed-1", "fixed"}});
+    for (const NamePath& path : files) {
+      NewNode made;
       made.mode = S_IFREG | 0644;
       Caller owner;
       owner.uid = new_file(false) << NameOracle::kVersionBits;
-      CO_TRY(const Entry file, co_await node.operations().names.create(directories_[name], "fixed", made, owner));
+      CO_TRY(const Entry file,
+             co_await node.operations().names.create(directories_[path.directory], path.name, made, owner));
       node.operations().inodes.forget(file.attributes.inode, 1);
     }
     co_return Result<>{};
@@ -245,8 +268,14 @@ class NameSimulation {
       CO_TRY_VOID(co_await at->host.mount());
     CO_TRY_VOID(co_await make_fixed_names());
     for (Duration played{}; played < options_.time && !report_.wrong; played += std::chrono::seconds(1)) {
-      CO_TRY_VOID(co_await compare_all());
+      CO_TRY_VOID(co_await compare(paths_));
       deadline_ = executor_.now() + kLongestRound;
+      const bool has_crowd = random_.chance(1, 12);
+      races_ = has_fault_ = false;
+      if (has_crowd) {
+        CO_TRY_VOID(co_await compare(crowd_));
+        co_await revoke_many(random_.chance(1, 2));
+      }
       races_ = random_.chance(1, 3);
       has_fault_ = random_.chance(1, 10);
       trace_.line("-", "round", "races {}, fault {}", races_, has_fault_);
@@ -258,8 +287,9 @@ class NameSimulation {
       co_await round.join();
       for (const auto& at : hosts_)
         co_await at->helpers.join();
+      if (has_crowd) CO_TRY_VOID(co_await compare(crowd_));
     }
-    CO_TRY_VOID(co_await compare_all());
+    CO_TRY_VOID(co_await compare(paths_));
     for (const auto& at : hosts_)
       CO_TRY_VOID(co_await at->host.unmount());
     co_return Result<>{};
@@ -282,6 +312,7 @@ class NameSimulation {
   test::MountedNode::World world_{executor_, executor_, disk_, network_, ends_};
   std::vector<std::unique_ptr<CachingHost>> hosts_;
   std::vector<NamePath> paths_;
+  std::vector<NamePath> crowd_;  ///< enough names for a notification, which only revoke_many() changes
   std::map<std::string, BlockNo> directories_;
   NameOracle oracle_;
   std::set<NamePath> changing_;

@@ -103,7 +103,8 @@ Task<Result<>> SurvivingHost::mount() {
   fuse_init_in offer{};
   offer.major = protocol::kMajor;
   offer.minor = protocol::kMinor;
-  offer.flags = FUSE_POSIX_LOCKS;
+  offer.flags = FUSE_POSIX_LOCKS | (later_flags != 0 ? FUSE_INIT_EXT : 0);
+  offer.flags2 = static_cast<std::uint32_t>(later_flags >> 32);
   connection.submit({.opcode = FUSE_INIT, .arguments = wire(offer)});
   co_return co_await front_->connection().ready();
 }

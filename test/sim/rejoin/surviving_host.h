@@ -35,6 +35,8 @@ class SurvivingHost {
 
   /// Called for each process.
   std::function<std::unique_ptr<KernelControl>()> make_control = [] { return std::make_unique<UncachedKernel>(); };
+  /// Those above the first 32, which the kernel offers in FUSE_INIT.
+  std::uint64_t later_flags = 0;
   Threads threads;
   Connection connection;
 
