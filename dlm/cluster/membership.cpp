@@ -268,8 +268,7 @@ Task<void> Membership::beat(Time due, Duration interval) {
   if (!slot) co_return;
   const Member written = slot->member();
   slot->key = environment_.fencer.key_of(written);
-  // The kernel's timeouts rely on what the previous heartbeat has announced, so a shorter interval must not undercut
-  // it.
+  // The kernel's timeouts rely on what the previous heartbeat has announced, so this one must not undercut it.
   const Duration latency = latency_.latest();
   const Duration still_promised =
       (exit_unnoticed_until_ - std::min(exit_unnoticed_until_, began + 2 * latency)) / 5 * 4;
@@ -289,7 +288,8 @@ Task<void> Membership::beat(Time due, Duration interval) {
   const Time ended = environment_.executor.now();
   latency_.add(due, ended);
   if (result) warnings_.heartbeat_took(latency_.latest());
-  if (result) exit_unnoticed_until_ = began + Timing::silence_of_exit(announced, latency);
+  // Later heartbeats must keep this promise, so one stall of the disk must not prolong it much.
+  if (result) exit_unnoticed_until_ = began + Timing::silence_of_exit(announced, std::min(latency, interval / 2));
   if (core_.self() == written) perform(core_.heartbeat_written(began, ended, result));
   if (!result && core_.phase() != MembershipCore::Phase::ended)
     warnings_.warn(fmt::format("membership cannot write this node's heartbeat: {}", result.error().describe()));
