@@ -154,6 +154,7 @@ Task<void> ServiceManager::follow_definitions() {
     bool is_read = false;
     {
       const Interruptions::Allowed allowed(interruptions_);
+      co_await read_host();
       is_read = (co_await definitions_.read(uses_files())).has_value();
     }
     const Time read_at = executor().now();
@@ -218,20 +219,27 @@ Task<Result<>> ServiceManager::find_stray_files() {
 
 Task<void> ServiceManager::follow_host() {
   while (!ending_) {
-    const auto read = std::make_shared<Result<HostNetwork>>();
-    const auto read_only = std::make_shared<bool>();
-    co_await helpers_.run([read, read_only, directory = parts_.directory] {
-      *read = HostNetwork::read();
-      *read_only = has_read_only_mount(directory);
-    });
-    is_mounted_read_only_ = *read_only || parts_.filesystem.volume().journal == nullptr;
-    // A host whose interfaces cannot be listed can still run services without addresses.
-    if (*read || !network_) network_ = read->value_or(HostNetwork());
-    for (const auto& [name, runner] : runners_)
-      runner->see_host(*network_, is_mounted_read_only_);
-    reconsider();
+    co_await read_host();
     co_await sleep(kPollInterval);
   }
+}
+
+/// Also runs before a new definition is taken. A service that has started elsewhere stays there, so the interface that
+/// was set up for it a moment ago has to count.
+Task<void> ServiceManager::read_host() {
+  if (!runs_services()) co_return;
+  const auto read = std::make_shared<Result<HostNetwork>>();
+  const auto read_only = std::make_shared<bool>();
+  co_await helpers_.run([read, read_only, directory = parts_.directory] {
+    *read = HostNetwork::read();
+    *read_only = has_read_only_mount(directory);
+  });
+  is_mounted_read_only_ = *read_only || parts_.filesystem.volume().journal == nullptr;
+  // A host whose interfaces cannot be listed can still run services without addresses.
+  if (*read || !network_) network_ = read->value_or(HostNetwork());
+  for (const auto& [name, runner] : runners_)
+    runner->see_host(*network_, is_mounted_read_only_);
+  reconsider();
 }
 
 void ServiceManager::take_definitions() {

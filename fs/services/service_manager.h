@@ -65,6 +65,7 @@ class ServiceManager {
   Task<void> follow_files();
   Task<Result<>> find_stray_files();
   Task<void> follow_host();
+  Task<void> read_host();
   Task<void> try_to_migrate();
   Task<void> sleep(Duration time);
   Task<void> supervise(std::shared_ptr<ServiceRunner> runner);

@@ -82,6 +82,7 @@ Task<Result<json>> ServiceManager::answer_write(ServiceRequest request) {
   if (request.text) {
     CO_TRY(service, Service::parse(*request.write, *request.text));
   }
+  co_await read_host();
   CO_TRY(const bool done,
          co_await definitions_.replace(*request.write, request.revision.value_or(0), std::move(service)));
   co_return json(reports::ServiceWritten{done});
