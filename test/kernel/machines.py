@@ -179,7 +179,8 @@ def make_root(kernel, modules, programs, init=INIT, files=()):
         run("strip", "--strip-debug", copy)
     binaries = [file for file in files if os.access(file, os.X_OK) or file.endswith(".so")]
     needed = subprocess.run(["ldd", *programs, *binaries], capture_output=True, text=True, check=False).stdout
-    for file in {*files, *re.findall(r"(/\S+) \(0x", needed)}:
+    # Only the loader's cache finds the libraries of a compiler that is installed outside /usr.
+    for file in {*files, "/etc/ld.so.cache", *re.findall(r"(/\S+) \(0x", needed)}:
         os.makedirs(root + os.path.dirname(file), exist_ok=True)
         shutil.copy2(file, root + file)
     parameters = dict(module.partition(" ")[::2] for module in modules)
