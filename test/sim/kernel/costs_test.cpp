@@ -73,8 +73,8 @@ TEST_CASE_METHOD(TwoKernels, "an append sends no notice to a node whose own appe
   tasks.push_back(append_and_count());
   cluster.together(std::move(tasks));
   CHECK(messages * 5 < size / 100);
-  CHECK(cluster.must(one.kernel.seek_end(one.thread, first)) == 400U * kRecords);
-  CHECK(two.kernel.inode.size == 400U * kRecords);
+  CHECK(cluster.must(one.kernel.seek_end(one.thread, first)) == 400ULL * kRecords);
+  CHECK(two.kernel.inode.size == 400ULL * kRecords);
   cluster.must(one.kernel.close(one.thread, first));
   cluster.must(two.kernel.close(two.thread, second));
   unmount();

@@ -114,7 +114,7 @@ class NameSimulation {
   }
 
   /// Chooses a change that succeeds unless another one races with it.
-  Task<Result<>> change_paths(CachingHost& at, Thread& thread, NamePath from, NamePath to) {
+  Task<Result<>> change_paths(CachingHost& at, Thread& thread, const NamePath& from, const NamePath& to) {
     const std::uint32_t source = oracle_.latest(from);
     const std::uint32_t target = oracle_.latest(to);
     const std::uint64_t kind = random_.below(8);
