@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""names.py FOLDER: two nodes under stock kernels (fs/fuse/cache/dentry_leases.h).
-Each must remember names, and show no old one. FOLDER has the programs. Exit status 77 where this cannot be tried."""
+"""names.py DIRECTORY: two nodes under stock kernels (fs/fuse/cache/dentry_leases.h).
+Each must remember names, and show no old one. DIRECTORY has the programs. Exit status 77 where this cannot be tried."""
 
 import json
 import os

@@ -25,7 +25,7 @@ class DentryControl final : public UncachedKernel {
   Task<Result<bool>> revalidate(Target directory, std::string name, std::uint64_t inode) override;
   Origin origin(std::uint32_t thread) const override;
   void note_repeated_walk(std::uint32_t thread) override { process_->origins[thread] = Origin::repeated_walk; }
-  /// Only an exit shows. A thread that lives on may be computing.
+  /// Reports only the threads that have exited, because a running thread may never enter the kernel again.
   Task<std::vector<std::uint32_t>> find_elsewhere(std::vector<std::uint32_t> threads) override;
   void abandon_system_calls() override;
   void stop() override;
