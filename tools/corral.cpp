@@ -22,6 +22,14 @@ int run_command(int argc, char** argv) {
   app.formatter(std::make_shared<corral::HelpFormatter>());
   app.set_version_flag("--version,-V", corral::cluster::program_version("corral"));
   app.require_subcommand(1);
+  std::vector<const char*> words(argv, argv + argc);
+  // CLI11 would split an argument of that program such as "[a,b]".
+  std::vector<std::string> program;
+  if (const auto end = std::ranges::find(words, std::string_view("--"));
+      end != words.end() && std::string_view(words[1]) == "snapshot") {
+    program.assign(end + 1, words.end());
+    if (!program.empty()) words.erase(end, words.end());
+  }
   int status = 0;
   corral::add_status_command(app, status);
   corral::add_locks_command(app, status);
@@ -40,6 +48,7 @@ int run_command(int argc, char** argv) {
   corral::add_grow_command(app, status);
   corral::add_map_command(app, status);
   corral::add_unmap_command(app, status);
+  corral::add_snapshot_command(app, std::move(program), status);
   corral::add_freeze_command(app, status);
   corral::add_thaw_command(app, status);
   corral::add_replay_command(app, status);
@@ -55,7 +64,6 @@ int run_command(int argc, char** argv) {
   corral::add_qualify_command(app, status);
   corral::normalize_input(app);
   app.failure_message(corral::explain_usage_error);
-  std::vector<const char*> words(argv, argv + argc);
   if (argc > 1 && std::string_view(words[1]) == "help") {
     // Only the names of commands stay, because an option could take --help as its value.
     words.erase(std::find_if(words.begin() + 2, words.end(), [](const char* word) { return *word == '-'; }),

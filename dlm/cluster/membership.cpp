@@ -270,9 +270,7 @@ Task<void> Membership::beat(Time due, Duration interval) {
   slot->key = environment_.fencer.key_of(written);
   // The kernel's timeouts rely on what the previous heartbeat has announced, so this one must not undercut it.
   const Duration latency = latency_.latest();
-  const Duration still_promised =
-      (exit_unnoticed_until_ - std::min(exit_unnoticed_until_, began + 2 * latency)) / 5 * 4;
-  const Duration announced = std::max(interval, still_promised);
+  const Duration announced = std::max(interval, Timing::interval_for_silence(exit_unnoticed_until_ - began, latency));
   slot->interval_ms = slot_milliseconds(announced);
   slot->cycle_ms = slot_milliseconds(latency);
   slot->recent_worst_ms = slot_milliseconds(latency_.recent_worst());

@@ -42,6 +42,10 @@ struct Timing {
   static constexpr Duration silence_of_exit(Duration interval, Duration latency) {
     return interval / 4 * 5 + 2 * latency;
   }
+  /// The inverse: the interval that a heartbeat must publish so that this much silence is needed.
+  static constexpr Duration interval_for_silence(Duration silence, Duration latency) {
+    return std::max(silence - 2 * latency, Duration::zero()) / 5 * 4;
+  }
   /// A lease needs two successive scans, of two reads each. It starts to lapse at 1.5 times this latency.
   Duration slow_heartbeat() const { return own_timeout / 8; }
 

@@ -204,7 +204,7 @@ Task<Result<std::unique_ptr<ClusterMount>>> ClusterMount::prepare(EventLoop& loo
   mount->links_->read_slot = [where = area](NodeId slot) { return where.read_slot(slot); };
   mount->node_ = std::make_unique<ClusterNode>(
       ClusterNode::Environment{loop.executor(), devices.volume, devices.writes, devices.retries, devices.scheduled,
-                               *mount->links_, *mount->fencer_, log},
+                               devices.snapshots, *mount->links_, *mount->fencer_, log},
       area, header, options, random);
   mount->links_->on_absence_note = std::bind_front(&AbsentNodes::add, &mount->node_->absent_nodes());
   if (options.mapping.digest != 0)

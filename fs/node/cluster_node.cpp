@@ -190,6 +190,7 @@ void ClusterNode::set_peers(std::vector<cluster::Peer> peers) {
 void ClusterNode::close() {
   if (incarnation_.lock_manager) incarnation_.lock_manager->leave_cluster();
   if (notices_) notices_->stop();
+  environment_.snapshots.leave();
   environment_.links.close();
 }
 
@@ -199,6 +200,8 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
   events_.view_installed(event);
   absent_nodes_.view_installed(event.view);
   view_ = event.view;
+  if (!environment_.snapshots.has_joined()) join_snapshots();
+  environment_.snapshots.view_installed();
   for (const Member& gone : event.gone) {
     if (!needs_recovery_hook(gone)) continue;
     ++incarnation_.recovery_hooks;
@@ -212,6 +215,15 @@ void ClusterNode::view_installed(const cluster::ViewInstalled& event) {
     recovery_.all_were_replayed();
   }
   incarnation_.changed.notify_all();
+}
+
+void ClusterNode::join_snapshots() {
+  const auto announce = [this](bool serves) {
+    options_.settings.serves_snapshot = serves;
+    set_slot_settings(options_.settings);
+  };
+  environment_.snapshots.join(
+      {.membership = *incarnation_.membership, .link = *link_, .area = area_, .announce = announce});
 }
 
 /// A node that is still joining has no applications, and a node that leaves has released its locks.
@@ -339,6 +351,7 @@ void ClusterNode::lease_renewed() {
   incarnation_.changed.notify_all();
   environment_.writes.look_again();
   environment_.retries.look_again();
+  environment_.snapshots.lease_renewed();
 }
 
 /// An upgrade breaks the node's connections. Its applications, and all requests for new locks, then wait for a series
@@ -363,6 +376,7 @@ void ClusterNode::set_addresses(std::vector<cluster::Address> addresses) {
 }
 
 void ClusterNode::set_slot_settings(cluster::SlotSettings settings) {
+  settings.serves_snapshot = options_.settings.serves_snapshot;
   options_.settings = std::move(settings);
   if (incarnation_.membership) incarnation_.membership->set_slot_settings(options_.settings);
 }

@@ -48,6 +48,7 @@
 #include "fs/node/node_events.h"
 #include "fs/node/node_incarnation.h"
 #include "fs/node/node_lease.h"
+#include "fs/snapshot/snapshots.h"
 
 namespace corral {
 
@@ -59,7 +60,8 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
     Device& volume;      ///< from which journals are replayed; writes to it go through `writes`
     WriteGate& writes;   ///< through which the filesystem writes: held while the lease has run out, shut with the node
     RetryGate& retries;  ///< above `writes`; the membership is its judge
-    IoScheduler& scheduler;  ///< above `retries`
+    IoScheduler& scheduler;          ///< above `retries`
+    snapshot::Snapshots& snapshots;  ///< above `scheduler`
     cluster::LinkProvider& links;
     cluster::Fencer& fencer;
     LogSink& log;
@@ -175,6 +177,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   bool needs_recovery_hook(Member gone) const;
   Task<void> run_hook_and_enter_view(Member dead);
   void enter_view();
+  void join_snapshots();
   Obstacle own_obstacle() const;
   void share_obstacles();
   Task<void> depend_on(Task<Result<>> work);

@@ -8,6 +8,7 @@
 #include "base/disk/retry_gate.h"
 #include "base/disk/scsi/identity_guard.h"
 #include "base/disk/write_gate.h"
+#include "fs/snapshot/snapshots.h"
 
 namespace corral {
 
@@ -21,7 +22,8 @@ struct NodeDevices {
         writes(executor, paths),
         retries(executor, writes),
         scheduled(executor, retries),
-        volume(executor, scheduled) {}
+        snapshots(executor, scheduled, paths),
+        volume(executor, snapshots.device()) {}
 
   /// Beneath all others: fails when a LUN is replaced.
   IdentityGuard identity;
@@ -35,9 +37,10 @@ struct NodeDevices {
   WriteGate writes;
   /// Holds failed commands during an outage of the whole array.
   RetryGate retries;
-  /// For the filesystem.
   IoScheduler scheduled;
-  /// For replaying journals: as `scheduled`, for coroutines that end with the node while they wait for the device.
+  /// Its device() is for the filesystem.
+  snapshot::Snapshots snapshots;
+  /// For replaying journals: the same, for coroutines that end with the node while they wait for the device.
   KeptMemoryDevice volume;
 };
 

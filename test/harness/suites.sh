@@ -9,7 +9,7 @@ thorough=(page model tidy-changed asan)
 # Only the release check runs these.
 heavy=(upgrades tsan package cockpit story load systemd guests fileservers kubernetes kernel coherence multipath fuzz
   late-guest hardened tidy planted sweeps)
-endurance=(killloop images handover databases profiles gray bystanders late)
+endurance=(killloop images handover databases backups profiles gray bystanders late)
 # These run parts of other suites.
 selections=(changed smoke build)
 
@@ -138,7 +138,7 @@ suite_upgrades() {
     tools=$(test/build-release "$commit") && CORRAL_RELEASE_TOOLS=$tools \
       with_programs test/support/isolated --own-network --in-memory test/e2e/upgrade/release_upgrade.py || status=1
   done
-  tools=$(test/build-release "$last_release") && CORRAL_OTHER_TOOLS=$tools run_ctest release -R '^e2e_upgrades' || status=1
+  tools=$(test/build-release "$last_release") && CORRAL_OTHER_TOOLS=$tools run_ctest release -R '^e2e_(upgrades|snapshots)' || status=1
   CORRAL_RELEASE_TOOLS=$tools run_ctest release -R '^e2e_revokes$' || status=1
   # Release 0.1.0 keeps services in files, and knows no directory quotas.
   tools=$(test/build-release a9f3277) &&
@@ -227,6 +227,11 @@ suite_images() {
 # CORRAL_HANDOVERS upgrades and as many kills of one node, under a database, a guest and the differential tester.
 suite_handover() {
   build_release && with_programs python3 test/e2e/own_mounts.py test/load/handovers.py
+}
+# PostgreSQL and a guest are restored from CORRAL_BACKUPS snapshots, during each of which a node is killed.
+suite_backups() {
+  tools/install-dependencies --databases && build release programs &&
+    with_programs test/support/isolated --own-network --in-memory test/load/backups.py
 }
 # Three databases on a node that is fenced CORRAL_LOSSES times, and crashes as often.
 suite_databases() {

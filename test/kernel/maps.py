@@ -91,6 +91,23 @@ class SharedDisk(Mapping):
         one.run("corral unmap /mnt/disk && umount /second")
         self.end()
 
+    def test_snapshot(self):
+        """Writes through a mapped device bypass a snapshot, so its view refuses those files, and only those."""
+        one, two = self.one, self.two
+        for node in (one, two):
+            self.mount(node)
+        written = self.fill(two, two.run("corral map --create 4M /mnt/early"))
+        two.run("cp /tmp/data /mnt/late && cp /tmp/data /mnt/plain")
+        one.run("mkdir -p /view /var/tmp && corral snapshot /mnt /view")
+        self.fill(two, two.run("corral map /mnt/late"))
+        two.run("dd if=/dev/zero of=/mnt/plain bs=1M count=4 conv=notrunc,fsync 2>/dev/null")
+        self.assertIn("Text file busy", one.run("cat /view/early 2>&1 >/dev/null || true"))
+        self.assertIn("Input/output error", one.run("cat /view/late 2>&1 >/dev/null || true"))
+        self.assertEqual(self.digest(one, "/view/plain"), written)
+        one.run("umount /view")
+        two.run("corral unmap /mnt/early && corral unmap /mnt/late && rm /mnt/early /mnt/late /mnt/plain")
+        self.end()
+
     def test_changed_table(self):
         one, two = self.one, self.two
         self.mount(one)

@@ -13,7 +13,7 @@ LAYERS = """
     journal/ journal/offline/
     dlm/cluster/ dlm/
     fence/
-    fs/core/ fs/fsck/ fs/scrub/ fs/node/
+    fs/core/ fs/fsck/ fs/scrub/ fs/snapshot/ fs/node/
     fs/fuse/kernel/ fs/fuse/loss/ fs/fuse/state/ fs/fuse/cache/ fs/fuse/requests/ fs/fuse/
     fs/control/ fs/services/
     fs/mount/events/ fs/mount/options/ fs/mount/host/ fs/mount/users/ fs/mount/insight/ fs/mount/handover/

@@ -83,13 +83,13 @@ class MountedNode {
                                .journals = journals,
                                .incarnation = cluster::new_incarnation(world_.node.clock().wall(), random)};
     node = std::make_unique<ClusterNode>(
-        ClusterNode::Environment{world_.node, devices.volume, devices.writes, devices.retries, devices.scheduled, links,
-                                 *fencer, sink_},
+        ClusterNode::Environment{world_.node, devices.volume, devices.writes, devices.retries, devices.scheduled,
+                                 devices.snapshots, links, *fencer, sink_},
         area, header, about, random.split());
     CO_TRY_VOID(saved != nullptr ? co_await node->resume(*saved) : co_await node->join());
     if (watch_locks) lock_space = watch_locks(node->lock_space());
     Filesystem::Environment environment{.executor = world_.node,
-                                        .device = devices.scheduled,
+                                        .device = devices.snapshots.device(),
                                         .log = sink_,
                                         .random_seed = random.next(),
                                         .lock_space = lock_space ? lock_space.get() : &node->lock_space(),

@@ -141,6 +141,7 @@ struct SlotBytes {
 constexpr unsigned kNeedsMount = 1;
 constexpr unsigned kOverrides = 2;
 constexpr unsigned kWatchdogDiffers = 4;
+constexpr unsigned kServesSnapshot = 8;
 static_assert(sizeof(SlotBytes) == 480 && sizeof(SlotBytes) <= kSlotRecordBytes);
 
 std::uint32_t crc_of(std::span<const std::byte> bytes) {
@@ -192,9 +193,9 @@ std::string unpadded(std::span<const char> field) {
 void encode_slot_settings(const SlotSettings& settings, SlotBytes& bytes) {
   CHECK_INVARIANT(settings.release.size() <= kMostReleaseBytes &&
                   settings.mount_options.size() <= kMostSlotOptionsBytes);
-  bytes.settings_flags =
-      static_cast<std::uint8_t>((settings.needs_mount ? kNeedsMount : 0) | (settings.overrides ? kOverrides : 0) |
-                                (settings.watchdog_differs ? kWatchdogDiffers : 0));
+  bytes.settings_flags = static_cast<std::uint8_t>(
+      (settings.needs_mount ? kNeedsMount : 0) | (settings.overrides ? kOverrides : 0) |
+      (settings.watchdog_differs ? kWatchdogDiffers : 0) | (settings.serves_snapshot ? kServesSnapshot : 0));
   bytes.timeout_ms = settings.timeout_ms;
   bytes.header_generation = settings.generation;
   std::ranges::copy(settings.release, bytes.release.begin());
@@ -208,7 +209,8 @@ Result<SlotSettings> decode_slot_settings(const SlotBytes& bytes, std::string_vi
                         .mount_options = unpadded(bytes.mount_options),
                         .needs_mount = (bytes.settings_flags & kNeedsMount) != 0,
                         .overrides = (bytes.settings_flags & kOverrides) != 0,
-                        .watchdog_differs = (bytes.settings_flags & kWatchdogDiffers) != 0};
+                        .watchdog_differs = (bytes.settings_flags & kWatchdogDiffers) != 0,
+                        .serves_snapshot = (bytes.settings_flags & kServesSnapshot) != 0};
   if (settings.timeout_ms > kMostFailureTimeoutMs)
     return fail_corrupt("cluster area: {}: failure timeout of {} ms", what, settings.timeout_ms);
   if (!is_printable(settings.release) || !is_printable(settings.mount_options))

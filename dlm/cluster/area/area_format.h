@@ -185,6 +185,7 @@ struct SlotSettings {
   bool needs_mount = false;       ///< a change of the volume's mount options waits for its next mount
   bool overrides = false;         ///< its command line contradicts the volume's mount options
   bool watchdog_differs = false;  ///< its watchdog does not run with the failure timeout
+  bool serves_snapshot = false;   ///< a node that joins must ask it before it writes (fs/snapshot/server.h)
   bool operator==(const SlotSettings&) const = default;
 };
 

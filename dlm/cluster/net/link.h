@@ -18,8 +18,15 @@
 namespace corral {
 
 /// What a message is about; every subject has one user on each node.
-enum class LinkChannel : std::uint8_t { membership = 0, locks = 1, filesystem = 2, services = 3, queries = 4 };
-inline constexpr std::size_t kChannels = 5;
+enum class LinkChannel : std::uint8_t {
+  membership = 0,
+  locks = 1,
+  filesystem = 2,
+  services = 3,
+  queries = 4,
+  snapshots = 5
+};
+inline constexpr std::size_t kChannels = 6;
 
 /// A message is not longer than this.
 inline constexpr std::size_t kLinkMessageBytesMax = 1u << 20;

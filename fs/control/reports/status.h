@@ -66,6 +66,20 @@ struct Freeze {
 };
 JSON_KEYS(Freeze, here, since, until, slot, node)
 
+/// The running snapshot, or the last one that the mount has seen.
+struct Snapshot {
+  std::string node{};
+  std::int64_t since = 0;
+  std::uint64_t stored_bytes = 0;
+  std::uint64_t limit_bytes = 0;
+  std::string cause{};   ///< of its end, as in snapshot::name_of(); empty while it runs
+  std::string reason{};  ///< the same as a sentence
+
+  bool is_running() const { return cause.empty(); }
+  bool has_failed() const { return !is_running() && cause != "finished"; }
+};
+JSON_KEYS(Snapshot, node, since, stored_bytes, limit_bytes, cause, reason)
+
 struct DiskPath {
   std::string device{};
   std::string path{};
@@ -183,13 +197,14 @@ struct Status {
   std::optional<bool> tracks_files{};
   std::optional<bool> supervised{};
   std::optional<std::string> supervisor_missing{};
+  std::optional<Snapshot> snapshot{};
   std::vector<Condition> conditions{};
 };
 JSON_KEYS(Status, device, directory, pid, program, commit, release, program_replaced, options, lock_table,
           lock_protocol, read_only, withdrawn, withdraw_reason, requests_running, log_lines_dropped, frozen, stalls,
           paths, waiting, waiting_left_out, cluster, space, contended, absent, rejoins, last_rejoin_seconds,
           lost_changes, dead_descriptors, damage, services, service_problems, missing_sync, tracks_files, supervised,
-          supervisor_missing, conditions)
+          supervisor_missing, snapshot, conditions)
 
 /// Of a mount that the cluster has lost.
 struct Absence {

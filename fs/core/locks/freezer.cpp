@@ -63,6 +63,11 @@ std::string Freezer::describe(const Frozen& frozen) const {
   return *frozen.by == self_ ? "by this node" : fmt::format("by the node with journal {}", frozen.by->value);
 }
 
+std::unexpected<Error> Freezer::refuse(const Frozen& frozen) const {
+  return fail(EBUSY, "{}: the volume is frozen already, {}; thaw it first (corral thaw)", volume_.device.name(),
+              describe(frozen));
+}
+
 /// What the record says, for a caller that holds its glock: no node is freezing or thawing then. The record of a node
 /// that died is stale, which shows in that the freeze glock can be had.
 Task<Result<std::optional<Freezer::Frozen>>> Freezer::frozen_by_record() {
@@ -91,8 +96,7 @@ Task<Result<GlockHolder>> Freezer::record_unless_frozen(GlockMode mode) {
   CO_TRY(GlockHolder record, co_await record_->acquire(mode));
   CO_TRY(const auto frozen, co_await frozen_by_record());
   if (!frozen) co_return record;
-  co_return fail(EBUSY, "{}: the volume is frozen already, {}; thaw it first (corral thaw)", volume_.device.name(),
-                 describe(*frozen));
+  co_return refuse(*frozen);
 }
 
 Task<void> Freezer::take(std::optional<Result<GlockHolder>>& into, GlockMode mode) {
@@ -119,9 +123,7 @@ Task<Result<GlockHolder>> Freezer::take_exclusively(Duration patience, std::stop
 Task<Result<>> Freezer::freeze(Duration patience, std::stop_token stop, std::optional<std::chrono::seconds> at_most) {
   CO_TRY_VOID(volume_.check_writable());
   const Mutex::Guard turn = co_await turn_.lock();
-  if (held_)
-    co_return fail(EBUSY, "{}: the volume is frozen already, {}; thaw it first (corral thaw)", volume_.device.name(),
-                   describe(*frozen_));
+  if (held_) co_return refuse(*frozen_);
   {
     // Shared first, so that a freeze in vain does not take the record from the node that wrote it.
     CO_TRY(const GlockHolder reading, co_await record_unless_frozen(GlockMode::shared));
@@ -139,6 +141,18 @@ Task<Result<>> Freezer::freeze(Duration patience, std::stop_token stop, std::opt
   if (at_most && timer_ && timer_->running() == 0) timer_->spawn(thaw_in_time());
   volume_.log.info("the volume is frozen: writes block on all nodes until it is thawed");
   co_return Result<>{};
+}
+
+Task<Result<GlockHolder>> Freezer::pause(Duration patience, std::stop_token stop) {
+  const Mutex::Guard turn = co_await turn_.lock();
+  if (held_) co_return refuse(*frozen_);
+  CO_TRY(const GlockHolder reading, co_await record_unless_frozen(GlockMode::shared));
+  CO_TRY(GlockHolder changes, co_await take_exclusively(patience, std::move(stop)));
+  if (!volume_.options.read_only) {
+    CO_TRY_VOID(volume_.check_writable());
+    CO_TRY_VOID(co_await come_to_rest_());
+  }
+  co_return changes;
 }
 
 Task<Result<>> Freezer::thaw_here() {

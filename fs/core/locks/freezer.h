@@ -46,6 +46,9 @@ class Freezer {
   /// where some node does not come to rest in that time, ECANCELED after a stop: then everything goes on. With
   /// `at_most` it thaws by itself after that time, so that nothing waits for ever when the thaw was forgotten.
   Task<Result<>> freeze(Duration patience, std::stop_token stop = {}, std::optional<std::chrono::seconds> at_most = {});
+  /// A freeze that lasts as long as the holder, and that no operator sees or thaws. A read-only mount may take it too.
+  /// It fails like freeze().
+  Task<Result<GlockHolder>> pause(Duration patience, std::stop_token stop = {});
   /// Returns when this node may change the volume again. EINVAL where it is not frozen.
   Task<Result<>> thaw();
   /// What is left to be written at unmount needs the right to change the volume; none where it is frozen and this node
@@ -75,6 +78,7 @@ class Freezer {
   Task<void> follow();
   Task<void> thaw_in_time();
   std::string describe(const Frozen& frozen) const;
+  std::unexpected<Error> refuse(const Frozen& frozen) const;
 
   Volume& volume_;
   JournalId self_;

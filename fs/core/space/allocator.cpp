@@ -334,7 +334,8 @@ Task<Result<Allocator::Impl::Prepared>> Allocator::Impl::find_group(AllotmentReq
     prepared.second = make_release(std::move(locked.parts), extents);
     prepared.first = make_allotment(std::move(locked.candidate), request);
     if (!groups.at(index).contains(request.goal)) recent = index;
-    if (choice == Choice::apart) spares.note_allocation(index, request.dinodes != 0);
+    // The history's file is made by the first mount, whose applications may never write.
+    if (choice == Choice::apart && request.owner.charged) spares.note_allocation(index, request.dinodes != 0);
     co_return prepared;
   }
   if (!picky) groups.tighten_most_free();

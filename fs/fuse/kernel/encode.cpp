@@ -11,6 +11,16 @@
 namespace corral {
 
 namespace {
+std::uint64_t whole_seconds(Duration timeout) {
+  return static_cast<std::uint64_t>(timeout / std::chrono::seconds(1));
+}
+
+std::uint32_t further_nanoseconds(Duration timeout) {
+  return static_cast<std::uint32_t>(timeout % std::chrono::seconds(1) / std::chrono::nanoseconds(1));
+}
+}  // namespace
+
+namespace {
 /// Preferred I/O size: smaller ones would make programs write in pieces that cost a request each.
 constexpr std::uint32_t kLeastPreferredBytes = 4096;
 
@@ -59,8 +69,8 @@ fuse_attr encode_attributes(const Attributes& attributes, std::uint32_t block_si
 
 fuse_attr_out encode_attribute_answer(const Attributes& attributes, std::uint32_t block_size,
                                       const Validity& validity) {
-  return {.attr_valid = validity.attributes_seconds,
-          .attr_valid_nsec = 0,
+  return {.attr_valid = whole_seconds(validity.attributes),
+          .attr_valid_nsec = further_nanoseconds(validity.attributes),
           .dummy = 0,
           .attr = encode_attributes(attributes, block_size)};
 }
@@ -72,9 +82,9 @@ fuse_entry_out encode_entry(const Entry& entry, const NodeNumbers& numbers, std:
           // The kernel made the root itself and insists on this.
           .generation = node == FUSE_ROOT_ID ? 0 : entry.attributes.generation,
           .entry_valid = validity.names_seconds,
-          .attr_valid = validity.attributes_seconds,
+          .attr_valid = whole_seconds(validity.attributes),
           .entry_valid_nsec = 0,
-          .attr_valid_nsec = 0,
+          .attr_valid_nsec = further_nanoseconds(validity.attributes),
           .attr = encode_attributes(entry.attributes, block_size)};
 }
 

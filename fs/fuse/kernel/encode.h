@@ -9,6 +9,7 @@
 #include <string_view>
 #include <vector>
 
+#include "base/clock.h"
 #include "base/result.h"
 #include "fs/core/locks/file_locks.h"
 #include "fs/core/names/directory.h"
@@ -41,8 +42,11 @@ class NodeNumbers {
 
 /// For how long the kernel may answer by itself.
 struct Validity {
+  /// The kernel rounds it up to one jiffy (fuse_time_to_jiffies()).
+  static constexpr Duration kJiffy{1};
+
   std::uint64_t names_seconds = 0;
-  std::uint64_t attributes_seconds = 0;
+  Duration attributes{};
 };
 
 fuse_attr encode_attributes(const Attributes& attributes, std::uint32_t block_size);

@@ -40,6 +40,11 @@ bool has_exited(std::uint32_t thread) {
   return kill(static_cast<pid_t>(thread), 0) != 0 && errno == ESRCH;
 }
 
+/// `status` is the text of /proc/THREAD/status.
+bool is_zombie_or_gone(std::uint32_t thread, std::string_view status) {
+  return status.contains("\nState:\tZ") || has_exited(thread);
+}
+
 Result<> result_of(int error) {
   return error == 0 ? Result<>{} : fail(error);
 }
@@ -586,8 +591,7 @@ void LinuxControl::note_own_request(std::uint32_t thread, bool is_pending) {
 Task<std::vector<std::uint32_t>> LinuxControl::find_elsewhere(std::vector<std::uint32_t> threads) {
   const auto look = [found = std::move(threads)](FileDescriptor&) mutable {
     std::erase_if(found, [](std::uint32_t thread) {
-      const bool is_zombie = process_status(std::to_string(thread)).contains("\nState:\tZ");
-      return !is_zombie && !has_exited(thread) && !sleeps_outside_fuse(thread);
+      return !sleeps_outside_fuse(thread) && !is_zombie_or_gone(thread, process_status(std::to_string(thread)));
     });
     return found;
   };
@@ -613,7 +617,7 @@ KernelControl::Fate LinuxControl::fate(std::uint32_t thread) const {
   if (thread == 0) return Fate::alive;
   const std::string name = std::to_string(thread);
   const std::string status = process_status(name);
-  if (has_exited(thread) || status.contains("\nState:\tZ")) return Fate::exited;
+  if (is_zombie_or_gone(thread, status)) return Fate::exited;
   // A killed process waits for its AIO while it exits (exit_aio()).
   if (is_ending(name, status)) return shows_deadly_process_signal(status) ? Fate::killed : Fate::exited;
   return shows_fatal_signal(status) ? Fate::killed : Fate::alive;

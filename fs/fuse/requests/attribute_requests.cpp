@@ -57,14 +57,10 @@ Task<void> AttributeRequests::get_attributes(Request request) {
   if (attributes && !is_own && caches.needs_preparing(*attributes))
     attributes = co_await caches.prepare(*attributes, has_handle);
   if (!attributes) co_return context_.refuse(request, attributes.error());
-  const Validity validity{.names_seconds = 0, .attributes_seconds = caches.tell(*attributes, i_size)};
-  fuse_attr_out out = encode_attribute_answer(*attributes, context_.volume.block_size, validity);
-  if (S_ISDIR(attributes->mode) && caches.context().grants_leases) {
-    const Duration timeout = caches.leases().attribute_timeout(inode);
-    out.attr_valid = static_cast<std::uint64_t>(timeout / std::chrono::seconds(1));
-    out.attr_valid_nsec = static_cast<std::uint32_t>(timeout % std::chrono::seconds(1) / std::chrono::nanoseconds(1));
-  }
-  request.succeed_with(out);
+  Validity validity{.attributes = std::chrono::seconds(caches.tell(*attributes, i_size))};
+  if (S_ISDIR(attributes->mode) && caches.context().grants_leases)
+    validity.attributes = caches.leases().attribute_timeout(inode);
+  request.succeed_with(encode_attribute_answer(*attributes, context_.volume.block_size, validity));
 }
 
 Task<void> AttributeRequests::reply_to_refresh(Request request, std::shared_ptr<CachedFile> file) {
@@ -140,7 +136,7 @@ Task<void> AttributeRequests::set_attributes(Request request) {
   }
   if (!changed) co_return context_.refuse(request, changed.error());
   const std::uint64_t seconds = context_.caches.tell_unconditionally(*changed, stamp);
-  const Validity validity{.names_seconds = 0, .attributes_seconds = is_current ? seconds : 0};
+  const Validity validity{.attributes = std::chrono::seconds(is_current ? seconds : 0)};
   request.succeed_with(encode_attribute_answer(*changed, context_.volume.block_size, validity));
 }
 

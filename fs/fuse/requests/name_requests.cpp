@@ -76,20 +76,20 @@ Task<void> NameRequests::lookup(Request request) {
     const Result<Attributes> prepared = co_await context_.caches.prepare(entry->attributes, false);
     if (prepared) entry->attributes = *prepared;
     const std::uint64_t seconds = context_.caches.tell(entry->attributes);
-    validity.attributes_seconds = prepared ? seconds : 0;
+    validity.attributes = std::chrono::seconds(prepared ? seconds : 0);
   } else {
-    validity.attributes_seconds = context_.caches.tell(entry->attributes);
+    validity.attributes = std::chrono::seconds(context_.caches.tell(entry->attributes));
   }
   // The same call then sends a GETATTR, which proves that its thread has applied the lease.
   const bool gives_lease = context_.caches.shared() && validity.names_seconds != 0;
-  if (gives_lease) validity.attributes_seconds = 0;
-  fuse_entry_out out = context_.encode(*entry, validity);
-  // A jiffy spares the rest of this walk a GETATTR, as in encode().
-  const BlockNo found = entry->attributes.inode;
-  if (S_ISDIR(out.attr.mode) && !gives_lease && context_.caches.context().grants_leases &&
-      context_.references.is_exact(found) && context_.caches.leases().attribute_timeout(found) > Duration{})
-    out.attr_valid_nsec = 1;
-  request.succeed_with(out);
+  if (gives_lease) {
+    validity.attributes = {};
+  } else if (S_ISDIR(entry->attributes.mode) && context_.caches.context().grants_leases &&
+             context_.caches.leases().attribute_timeout(entry->attributes.inode) > Duration{}) {
+    // A jiffy spares the rest of this walk a GETATTR.
+    validity.attributes = std::max(validity.attributes, Validity::kJiffy);
+  }
+  request.succeed_with(context_.encode(*entry, validity));
 }
 
 Task<void> NameRequests::reply_new_entry(Request request, std::string name, Result<Entry> entry) {
@@ -103,8 +103,8 @@ Task<void> NameRequests::reply_new_entry(Request request, std::string name, Resu
     take_back(*entry);
     co_return context_.refuse(request, stable.error());
   }
-  request.succeed_with(
-      context_.encode(*entry, {names_seconds, context_.caches.tell_unconditionally(entry->attributes, stamp)}));
+  request.succeed_with(context_.encode(
+      *entry, {names_seconds, std::chrono::seconds(context_.caches.tell_unconditionally(entry->attributes, stamp))}));
 }
 
 Task<void> NameRequests::make_node(Request request) {
@@ -162,8 +162,8 @@ Task<void> NameRequests::make_link(Request request) {
     co_return context_.refuse(request, done.error());
   }
   const std::uint64_t seconds = context_.caches.tell_unconditionally(entry->attributes, context_.caches.now());
-  request.succeed_with(
-      context_.encode(*entry, {context_.caches.name_timeout(), context_.caches.shared() ? 0 : seconds}));
+  request.succeed_with(context_.encode(
+      *entry, {context_.caches.name_timeout(), std::chrono::seconds(context_.caches.shared() ? 0 : seconds)}));
 }
 
 Task<void> NameRequests::reply_created(Request request, std::string_view name, Result<Entry> entry, fuse_create_in how,
@@ -187,7 +187,8 @@ Task<void> NameRequests::reply_created(Request request, std::string_view name, R
     co_return context_.refuse(request, opened.error());
   }
   request.succeed_with(
-      context_.encode(*entry, {names_seconds, context_.caches.tell_unconditionally(entry->attributes, stamp)}),
+      context_.encode(*entry, {names_seconds,
+                               std::chrono::seconds(context_.caches.tell_unconditionally(entry->attributes, stamp))}),
       *opened);
 }
 
@@ -402,7 +403,7 @@ Task<void> NameRequests::list_plus(Request request) {
     if (entry.attributes.generation == 0 || !listing.has_room_for_plus(name))
       return listing.add_plus(name, entry.attributes.inode, type, nullptr, next);
     const Validity validity{.names_seconds = context_.caches.name_timeout(),
-                            .attributes_seconds = context_.caches.tell(entry.attributes)};
+                            .attributes = std::chrono::seconds(context_.caches.tell(entry.attributes))};
     const fuse_entry_out head = context_.encode(entry, validity);
     return listing.add_plus(name, entry.attributes.inode, type, &head, next);
   };

@@ -86,19 +86,18 @@ void RequestContext::count_written(const Request& request, BlockNo inode, std::u
   activity.add(request.header().pid, inode, {.written_bytes = bytes});
 }
 
-fuse_entry_out RequestContext::encode(const Entry& entry, const Validity& validity) {
+fuse_entry_out RequestContext::encode(const Entry& entry, Validity validity) {
   const Attributes& told = entry.attributes;
   if (const InodeRef known =
           ledger.is_kept() && told.inode != filesystem->root() ? filesystem->inodes().find(told.inode) : nullptr)
     ledger.note_entry(told.inode, known->formal_number(), known->lookups, told.mode);
+  // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
+  // not invalidate these attributes. The kernel sends a GETATTR instead, which proves that it has the inode. A jiffy
+  // spares this call that GETATTR. "Crashes" in COHERENCE.md has what remains of the case.
+  if (ledger.is_kept()) validity.attributes = std::min(validity.attributes, Validity::kJiffy);
+  if (!references.is_exact(told.inode)) validity.attributes = {};
   fuse_entry_out out = encode_entry(entry, numbers, volume.block_size, validity);
   out.generation = references.generation_of(entry.attributes.inode, entry.attributes.generation);
-  // A successor cannot tell a reply that was never sent from one that its thread has yet to apply. It could therefore
-  // not invalidate these attributes. The kernel sends a GETATTR instead, which proves that it has the inode.
-  if (ledger.is_kept() || !references.is_exact(told.inode)) out.attr_valid = 0;
-  // A jiffy spares this call that GETATTR (fuse_time_to_jiffies()). "Crashes" in COHERENCE.md has what remains of the
-  // case above.
-  if (ledger.is_kept() && references.is_exact(told.inode) && validity.attributes_seconds != 0) out.attr_valid_nsec = 1;
   return out;
 }
 

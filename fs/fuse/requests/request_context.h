@@ -54,7 +54,7 @@ struct RequestContext {
   }
 
   /// The reply must follow, or else the lookup must be taken back.
-  fuse_entry_out encode(const Entry& entry, const Validity& validity);
+  fuse_entry_out encode(const Entry& entry, Validity validity);
 
   /// Replies with an errno value. Device and volume errors are also logged, once per distinct message.
   void refuse(Request& request, const Error& error);

@@ -12,6 +12,7 @@
 #include "fs/mount/console/mount_metrics.h"
 #include "fs/mount/handover/this_program.h"
 #include "fs/mount/incarnation/mount_scrub.h"
+#include "fs/mount/incarnation/mount_snapshot.h"
 #include "fs/mount/insight/mount_insight.h"
 #include "fs/mount/options/volume_options.h"
 #include "fs/mount/users/loss_report.h"
@@ -108,6 +109,7 @@ reports::Status MountConsole::status() const {
                                     ? "it was upgraded in place or could not fork; unmount and mount it to get one"
                                     : "an ordinary user's mount has none; mount as root to get one";
   status.damage = summarize_damage(scrub_->damage());
+  status.snapshot = snapshot_->report();
   return status;
 }
 
@@ -135,6 +137,8 @@ void MountConsole::attach(MountLife& life, Front& front, dev_t mount) {
                                         [&front](BlockNo inode) { front.invalidate_attributes(inode); });
   beacon_.stop();
   if (life.node() != nullptr) node_name_ = life.node()->name();
+  life.snapshots().set_name(own_name());
+  snapshot_ = std::make_unique<MountSnapshot>(parts_.loop, life.filesystem(), life.snapshots(), parts_.tell_own_event);
   insight_ = std::make_unique<MountInsight>(
       MountInsight::Parts{.filesystem = life.filesystem(),
                           .front = front,
@@ -151,11 +155,17 @@ void MountConsole::attach(MountLife& life, Front& front, dev_t mount) {
 
 bool MountConsole::is_idle() const {
   return hooks_.is_idle() && events_.is_idle() && (!commands_ || commands_->is_idle()) &&
-         (!scrub_ || scrub_->is_idle()) && (!insight_ || insight_->is_idle());
+         (!scrub_ || scrub_->is_idle()) && (!insight_ || insight_->is_idle()) && !serves_snapshot();
+}
+
+bool MountConsole::serves_snapshot() const {
+  return snapshot_ && !snapshot_->is_idle();
 }
 
 Task<void> MountConsole::detach() {
   report_.reset();
+  if (snapshot_) co_await snapshot_->end();
+  snapshot_.reset();
   if (commands_) co_await commands_->end();
   commands_.reset();
   if (scrub_) co_await scrub_->end();
@@ -211,6 +221,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (MountInsight::knows(request)) co_return co_await insight_->run(std::move(request), std::move(stop));
   if (command == "counters") co_return nlohmann::json(counters());
   if (command == "scrub") co_return co_await scrub_->answer(std::move(request), std::move(stop));
+  if (command == "snapshot") co_return snapshot_->answer(request);
   if (command == "services") co_return co_await parts_.services.answer(std::move(request), std::move(stop));
   if (command == "status") co_return nlohmann::json(status());
   if (command == "lease") co_return report_->lease();

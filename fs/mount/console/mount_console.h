@@ -38,6 +38,7 @@ namespace corral {
 
 class MountInsight;
 class MountScrub;
+class MountSnapshot;
 
 class MountConsole {
  public:
@@ -89,6 +90,7 @@ class MountConsole {
   // Upgrades.
 
   bool is_idle() const;
+  bool serves_snapshot() const;
   int listener() const { return control_ ? control_->listener() : -1; }
 
   /// The mount is about to end. Running commands still get their replies.
@@ -118,6 +120,7 @@ class MountConsole {
   std::unique_ptr<MountCommands> commands_;  ///< for that incarnation, until its last command has finished
   std::unique_ptr<MountScrub> scrub_;        ///< likewise
   std::unique_ptr<MountInsight> insight_;    ///< likewise
+  std::unique_ptr<MountSnapshot> snapshot_;  ///< likewise
   std::string node_name_;                    ///< of the last incarnation
   std::uint64_t rejoins_ = 0;
   std::int64_t last_rejoin_seconds_ = 0;  ///< since the epoch

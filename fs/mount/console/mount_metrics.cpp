@@ -204,6 +204,19 @@ void add_cluster(std::string& out, const reports::Status& status, const reports:
             std::ranges::count_if(status.contended, &reports::Contended::sustained));
 }
 
+void add_snapshot(std::string& out, const std::optional<reports::Snapshot>& snapshot) {
+  add_gauge(out, "corral_snapshot_running", "1 while a node has a snapshot of the volume",
+            snapshot && snapshot->is_running());
+  add_gauge(out, "corral_snapshot_failed", "1 if the last snapshot has ended before its user was done",
+            snapshot && snapshot->has_failed());
+  if (!snapshot) return;
+  head(out, "corral_snapshot", "info", "The node of the running or last snapshot, and the cause of its end");
+  out += fmt::format("corral_snapshot_info{{node=\"{}\",cause=\"{}\"}} 1\n", label(snapshot->node),
+                     label(snapshot->cause));
+  add_gauge(out, "corral_snapshot_store_bytes", "Old data in that snapshot's store", snapshot->stored_bytes);
+  add_gauge(out, "corral_snapshot_store_limit_bytes", "The size at which that snapshot fails", snapshot->limit_bytes);
+}
+
 void add_waits(std::string& out, const reports::Counters& counters) {
   head(out, "corral_wait_seconds", "counter",
        "Time that requests have waited for the disk, for locks or for the journal");
@@ -242,6 +255,7 @@ std::string open_metrics(const reports::Status& status, const reports::Counters&
   add_paths(out, status.paths);
   add_gauge(out, "corral_stalls", "Reasons why requests block", status.stalls.size());
   add_cluster(out, status, membership);
+  add_snapshot(out, status.snapshot);
   add_conditions(out, status);
   add_services(out, status);
   add_gauges(out, counters);

@@ -21,7 +21,7 @@ constexpr auto kChangeEvents = std::to_array<std::string_view>(
      "killed",     "upgraded",    "device-changed",   "damage",           "repaired",
      "frozen",     "thawed",      "settings-changed", "settings-pending", "settings-applied",
      "clock-step", "node-absent", "paused",           "path-down",        "path-up",
-     "link-down",  "link-up"});
+     "link-down",  "link-up",     "snapshot-failed"});
 /// Of the failures, the changes and all other events. The rest is for the object around the list.
 constexpr std::array<std::size_t, 3> kSharePercent{45, 30, 24};
 

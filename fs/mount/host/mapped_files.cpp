@@ -4,6 +4,7 @@
 #include <chrono>
 #include <cstring>
 #include <limits>
+#include <ranges>
 #include <set>
 #include <thread>
 
@@ -112,8 +113,10 @@ bool MappedFiles::knows(const json& request) {
   return command == "map" || command == "unmap" || command == "maps" || command == "grow-map";
 }
 
-void MappedFiles::attach(Filesystem& filesystem, const MappingGuard* mapping, Front& front, std::string directory) {
+void MappedFiles::attach(Filesystem& filesystem, snapshot::Snapshots& snapshots, const MappingGuard* mapping,
+                         Front& front, std::string directory) {
   filesystem_ = &filesystem;
+  snapshots_ = &snapshots;
   mapping_ = mapping;
   front_ = &front;
   directory_ = std::move(directory);
@@ -254,6 +257,12 @@ Task<Result<json>> MappedFiles::map(BlockNo inode, Mapped mapped, bool shared) {
 
 Task<Result<>> MappedFiles::find_table(BlockNo inode, Mapped& mapped) {
   CO_TRY(const std::vector<Extent> extents, co_await filesystem_->maps().extents(inode));
+  // The device's writes bypass a snapshot's gate. A later snapshot has the file's marker, and refuses to read it.
+  const ondisk::Geometry& geometry = filesystem_->volume().geometry;
+  const auto bytes_of = [&geometry](const Extent& extent) {
+    return snapshot::ByteRange{geometry.offset_bytes(extent.start), geometry.offset_bytes(BlockNo(extent.length))};
+  };
+  CO_TRY_VOID(co_await snapshots_->exclude({std::from_range, std::views::transform(extents, bytes_of)}));
   CO_TRY(const Attributes attributes, co_await filesystem_->operations().attributes.get(inode));
   mapped.size_bytes = attributes.size_bytes;
   mapped.device.sectors = attributes.size_bytes / kSectorBytes;
@@ -261,8 +270,7 @@ Task<Result<>> MappedFiles::find_table(BlockNo inode, Mapped& mapped) {
   const MapTable whole{
       {.sectors = std::numeric_limits<std::uint64_t>::max(), .type = "linear", .parameters = disk_ + " 0"}};
   const MapTable& volume = mapping_ != nullptr && !mapping_->table().empty() ? mapping_->table() : whole;
-  CO_TRY(mapped.table,
-         table_of_file(extents, filesystem_->volume().geometry.block_size(), attributes.size_bytes, volume));
+  CO_TRY(mapped.table, table_of_file(extents, geometry.block_size(), attributes.size_bytes, volume));
   co_return Result<>{};
 }
 

@@ -36,6 +36,7 @@
 #include "fs/core/file_maps.h"
 #include "fs/core/filesystem.h"
 #include "fs/fuse/front.h"
+#include "fs/snapshot/snapshots.h"
 
 namespace corral {
 
@@ -55,7 +56,8 @@ class MappedFiles {
   bool claimed() const { return !disk_.empty(); }
 
   /// Attaches the incarnation that serves from now on. `mapping` may be null. `directory` is the mount point.
-  void attach(Filesystem& filesystem, const MappingGuard* mapping, Front& front, std::string directory);
+  void attach(Filesystem& filesystem, snapshot::Snapshots& snapshots, const MappingGuard* mapping, Front& front,
+              std::string directory);
   static bool knows(const nlohmann::json& request);
   Task<Result<nlohmann::json>> run(nlohmann::json request);
   /// The paths by which the files were mapped.
@@ -142,6 +144,7 @@ class MappedFiles {
   std::map<BlockNo, Mapped> mapped_;
   FileDescriptor in_use_;
   Filesystem* filesystem_ = nullptr;  ///< null between two incarnations
+  snapshot::Snapshots* snapshots_ = nullptr;
   const MappingGuard* mapping_ = nullptr;
   Front* front_ = nullptr;
   std::string directory_;

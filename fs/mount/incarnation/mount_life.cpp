@@ -154,9 +154,7 @@ bool MountLife::waits_for_thaw() const {
 }
 
 Device& MountLife::device_of_filesystem() {
-  if (node_devices_) return node_devices_->scheduled;
-  if (in_memory_) return *in_memory_;
-  return sole_devices_->scheduled;
+  return in_memory_ ? *in_memory_ : snapshots().device();
 }
 
 Task<Result<>> MountLife::mount() {

@@ -72,6 +72,7 @@ class MountLife {
   const MappingGuard* mapping() const { return node_devices_ ? &node_devices_->mapping : nullptr; }
   /// Null where the volume is no cluster's.
   PathGate* paths() { return node_devices_ ? &node_devices_->paths : nullptr; }
+  snapshot::Snapshots& snapshots() { return node_devices_ ? node_devices_->snapshots : sole_devices_->snapshots; }
   /// The socket on which the node listens for others.
   int listener() const { return cluster_->listener(); }
 
@@ -120,9 +121,11 @@ class MountLife {
   std::unique_ptr<NodeDevices> node_devices_;  ///< the same; where the volume is a cluster's
   /// In their place without a cluster. The gate stops queued writes after a withdraw.
   struct SoleDevices {
-    SoleDevices(Executor& executor, Device& device) : writes(executor, device), scheduled(executor, writes) {}
+    SoleDevices(Executor& executor, Device& device)
+        : writes(executor, device), scheduled(executor, writes), snapshots(executor, scheduled, device) {}
     WriteGate writes;
     IoScheduler scheduled;
+    snapshot::Snapshots snapshots;
   };
   std::unique_ptr<SoleDevices> sole_devices_;
   /// The same; for a read-only mount without a cluster, which replays journals in memory.

@@ -219,7 +219,7 @@ void MountParts::share_file_locks() {
 void MountParts::attach_life() {
   lock_note.set_valid(!life->loss());
   console.attach(*life, *front, kernel_mount.device_number());
-  maps.attach(life->filesystem(), life->mapping(), *front, arguments.directory);
+  maps.attach(life->filesystem(), life->snapshots(), life->mapping(), *front, arguments.directory);
   services.attach(*life);
   serves_since = loop.executor().now();
 }

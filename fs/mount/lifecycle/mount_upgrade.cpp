@@ -94,6 +94,8 @@ Result<> MountUpgrade::check_upgradable() const {
   if (!parts_.state.is(MountPhase::serving) || parts_.life->loss())
     return fail(EIO, "it is not serving (corral status)");
   if (parts_.life->filesystem().freezer().frozen()) return fail(EBUSY, "the volume is frozen");
+  if (parts_.console.serves_snapshot())
+    return fail(EBUSY, "this host has a snapshot of the volume, which an upgrade would end; try again after it");
   if (parts_.life->node() == nullptr && parts_.life->filesystem().superblock().lock_protocol != "lock_nolock")
     return fail(EOPNOTSUPP,
                 "it is a cluster's volume mounted with lockproto=lock_nolock, whose claim cannot be passed on");
@@ -198,6 +200,9 @@ std::string MountUpgrade::obstacle() {
 }
 
 Result<> MountUpgrade::hand_over(std::optional<SavedNode> node) {
+  if (attempt_->program.protocols.newest < snapshot::kProtocolOfSnapshots && parts_.life->snapshots().is_following())
+    return fail(EBUSY, "a snapshot of the volume is running, and {} knows no snapshots; try again after it",
+                attempt_->program.path);
   const FileDescriptor previous = open_own_program();
   if (!previous) return fail(errno, "/proc/self/exe: {}", std::strerror(errno));
   const DeviceInheritance device = parts_.life->device().inheritance();

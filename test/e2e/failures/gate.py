@@ -75,6 +75,7 @@ ROWS = {
     "corral scrub": [("mount",)],
     **{f"corral service {part}": [("mount",)]
        for part in ("add", "edit", "export", "import", "list", "logs", "move", "remove", "show", "start", "stop")},
+    "corral snapshot": [("mount",)],
     "corral status": [("beside", "DEVICE")],
     "corral thaw": [("mount",)],
     "corral top": [("mount",)],

@@ -249,7 +249,7 @@ class Manual(ServiceTest):
                  self.repeat("mirrors", f"rsync -aI --delete {two.path('documents')}/ mirror")]
         self.wait_for_more(commits=5, standby=1, mirrors=1)
 
-        freeze, thaw = commands_of("Taking a snapshot")
+        freeze, thaw = commands_of("Copying the device")
         committed = int(self.lines("commits")[-1])
         self.follow(freeze, two)
         clone = f"{self.folder}/clone.img"

@@ -65,7 +65,7 @@ TEST_CASE("the root is node 1 of generation 0") {
   CHECK(numbers.to_node(BlockNo(301)) == 301);
   CHECK(numbers.to_inode(301) == BlockNo(301));
 
-  Validity validity{.names_seconds = 10, .attributes_seconds = 20};
+  Validity validity{.names_seconds = 10, .attributes = std::chrono::seconds(20)};
   Entry entry{some_attributes()};
   fuse_entry_out out = encode_entry(entry, numbers, 4096, validity);
   CHECK(out.nodeid == 4711);

@@ -4,6 +4,8 @@
 
 #include <fmt/format.h>
 
+#include "fs/snapshot/chunks.h"
+
 namespace corral::sim {
 
 namespace {
@@ -88,6 +90,7 @@ void DiskWatch::disk_event(const DiskEvent& event) {
 void DiskWatch::disk_read(std::uint64_t offset_bytes, std::uint64_t length_bytes, NexusId nexus) {
   // Nothing uses less than a block. Such a read only tests the path beside a failed one (base/disk/bad_sectors.h).
   if (length_bytes < block_bytes_) return;
+  if (expects_snapshots && (offset_bytes | length_bytes) % snapshot::kChunkBytes == 0) return;
   log_watch_.read(nexus, offset_bytes, length_bytes);
   const auto place = log_watch_.journal_block_at(offset_bytes);
   if (!place) return;

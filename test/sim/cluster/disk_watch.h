@@ -29,6 +29,9 @@ class DiskWatch final : public DiskWatcher {
   /// The life's key has gone from the disk.
   std::function<void(LifeId life)> on_fenced;
 
+  /// Reads of whole chunks then do not count as the start of a replay, which begins with single blocks.
+  bool expects_snapshots = false;
+
   /// Where the journals lie.
   void set_journals(const std::vector<OfflineJournal>& journals, std::uint32_t block_shift) {
     block_bytes_ = 1U << block_shift;

@@ -1,6 +1,7 @@
 #include "test/sim/cluster/host.h"
 
 #include "test/sim/cluster/simulation.h"
+#include "test/sim/cluster/snapshot_user.h"
 #include "test/sim/cluster/user.h"
 
 namespace corral::sim {
@@ -76,6 +77,7 @@ Task<void> Host::live() {
 void Host::start_clients() {
   for (std::uint32_t i = 0; i < simulation_.swarm.clients; ++i)
     work_->spawn(run_user(simulation_, *this, simulation_.random.next()));
+  if (simulation_.swarm.takes_snapshots) work_->spawn(take_snapshots(simulation_, *this, simulation_.random.split()));
 }
 
 void Host::lost(const Error& why) {

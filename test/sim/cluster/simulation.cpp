@@ -144,6 +144,7 @@ Simulation::Simulation(const SimulationOptions& options, Swarm swarm_of_run, Ran
     return still_stands(asking, held_by, GlockMode::exclusive);
   };
   disk_watch.violation = report_violation;
+  disk_watch.expects_snapshots = swarm.takes_snapshots;
   disk_watch.on_fenced = [this](LifeId life) {
     Host* host = host_of(life);
     // A node that has unmounted gives its key back.

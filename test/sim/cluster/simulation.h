@@ -48,6 +48,7 @@ struct SimulationReport {
   std::uint64_t messages = 0;
   std::uint64_t undecided = 0;  ///< histories that were too involved to judge
   std::uint64_t cuts_examined = 0;
+  std::uint64_t snapshots_compared = 0;  ///< in every block that has changed since their cut
   Duration virtual_time{};
 };
 

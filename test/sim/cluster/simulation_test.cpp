@@ -53,6 +53,18 @@ TEST_CASE("whatever strikes a cluster, nothing is lost and no node sees what was
   }
 }
 
+TEST_CASE("whatever strikes a cluster, a snapshot returns the bytes of its cut or an error", "[simulation]") {
+  const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
+  std::uint64_t compared = 0;
+  for (std::uint64_t seed = first; seed < first + test::sweep_seeds(6); ++seed) {
+    INFO("replay with: corral-sim --seed " << seed << " --time 30 --scenario snapshots");
+    const SimulationReport report = run(seed, 30s, "snapshots");
+    if (report.wrong) FAIL(*report.wrong);
+    compared += report.snapshots_compared;
+  }
+  CHECK(compared > 0);
+}
+
 TEST_CASE("no lease outlasts another node's patience while the failure timeout changes", "[simulation]") {
   const std::uint64_t first = test::number_from_environment("CORRAL_SEED", 1);
   for (std::uint64_t seed = first; seed < first + test::sweep_seeds(4); ++seed)

@@ -24,9 +24,10 @@ std::string_view name_of(FaultKind kind) {
 
 namespace {
 
-constexpr std::string_view kScenarios[] = {
-    "any",   "calm",   "mixed", "deaths", "network",       "disk",     "power",  "isolation", "watchdog", "freeze",
-    "locks", "growth", "stall", "killed", "small-packets", "majority", "copies", "quotas",    "timeouts", "outage"};
+constexpr std::string_view kScenarios[] = {"any",      "calm",      "mixed",         "deaths",   "network", "disk",
+                                           "power",    "isolation", "watchdog",      "freeze",   "locks",   "growth",
+                                           "stall",    "killed",    "small-packets", "majority", "copies",  "quotas",
+                                           "timeouts", "outage",    "snapshots"};
 
 std::vector<FaultKind> faults_of(std::string_view scenario) {
   using enum FaultKind;
@@ -62,6 +63,11 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
 
 void draw_faults(Swarm& swarm, std::string_view scenario, Random& random) {
   if (scenario == "calm" || scenario == "mixed") return;
+  if (scenario == "snapshots") {
+    constexpr std::string_view kKinds[] = {"calm",  "any",       "deaths", "network", "disk",
+                                           "power", "isolation", "stall",  "outage",  "small-packets"};
+    return draw_faults(swarm, kKinds[random.below(std::size(kKinds))], random);
+  }
   // Only together do they leave a node that hears nothing and can ask no other.
   const bool all = scenario == "isolation" || scenario == "stall" || scenario == "outage" ||
                    scenario == "small-packets" || scenario == "timeouts";
@@ -162,6 +168,7 @@ Result<Swarm> draw_swarm(std::string_view scenario, Random& random) {
     swarm.spare_journals = 2;
   }
   swarm.copies_disk = scenario == "copies";
+  swarm.takes_snapshots = scenario == "snapshots";
   swarm.kills_clients = scenario == "killed";
   swarm.leaves_orphan = scenario == "deaths";
   if (scenario == "small-packets") {

@@ -92,6 +92,7 @@ struct Swarm {
   std::uint32_t spare_journals = 0;
   bool copies_disk = false;
   bool changes_timeout = false;
+  bool takes_snapshots = false;
   bool target_has_abort = true;
   bool persisting_registrations = true;
   SimulatedDeviceOptions device = SimulatedDeviceOptions::realistic();
@@ -122,7 +123,7 @@ struct Swarm {
 /// "small-packets" (only these arrive between two nodes), "majority" (is needed to go on, while nodes die and come
 /// back), "copies" (of the disk, beside deaths and splits), "timeouts" (the failure timeout keeps changing, beside
 /// deaths, splits and isolation), and with any faults "freeze", "locks" (of fcntl and flock), "growth" (of the volume),
-/// "quotas" (of directories). EINVAL for another name.
+/// "quotas" (of directories), "snapshots" (of the volume, on every node). EINVAL for another name.
 std::string scenario_names();
 Result<Swarm> draw_swarm(std::string_view scenario, Random& random);
 

@@ -288,6 +288,14 @@ std::string describe_cluster(const cluster::Observation& seen) {
   return text;
 }
 
+std::string describe_snapshot(const reports::Snapshot& snapshot) {
+  const std::string which = fmt::format("on {}, of {:%Y-%m-%d %H:%M:%S}, store {} of {}", escaped(snapshot.node),
+                                        fmt::localtime(snapshot.since), describe_bytes(snapshot.stored_bytes),
+                                        describe_bytes(snapshot.limit_bytes));
+  if (snapshot.is_running()) return which;
+  return fmt::format("{}; {}: {}", which, snapshot.has_failed() ? "failed" : "ended", escaped(snapshot.reason));
+}
+
 std::string describe_freeze(const reports::Freeze& frozen) {
   std::string freezer = "another node";
   if (frozen.here) {
@@ -404,6 +412,8 @@ std::string describe_mount(const reports::Status& mount, const std::optional<clu
     if (one.kind != kDownPath.start && (!seen || (one.kind != kLossyLink.start && one.kind != kPendingSettings.start)))
       text += line("Warning", one.detail);
   if (mount.frozen) text += line("Frozen", describe_freeze(*mount.frozen));
+  if (mount.snapshot)
+    text += line(mount.snapshot->is_running() ? "Snapshot" : "Last snapshot", describe_snapshot(*mount.snapshot));
   text += describe_waits(mount);
   for (const reports::ServiceStatus& one : mount.services.value_or(std::vector<reports::ServiceStatus>()))
     text += line("Service", describe_service(one));

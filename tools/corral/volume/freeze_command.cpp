@@ -46,7 +46,7 @@ int run_freeze(const FreezeArguments& arguments) {
 
 void add_freeze_command(CLI::App& app, int& status) {
   const auto arguments = std::make_shared<FreezeArguments>();
-  CLI::App* command = app.add_subcommand("freeze", "Block writes on all nodes for a snapshot");
+  CLI::App* command = app.add_subcommand("freeze", "Block writes on all nodes for a copy of the device");
   command->add_option("directory", arguments->target, "Mount point")->required();
   command
       ->add_option("-t,--timeout", arguments->timeout_seconds, "Seconds to wait for all nodes to quiesce (default 60)")

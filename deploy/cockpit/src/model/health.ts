@@ -1,5 +1,5 @@
 /** Everything that is wrong with a volume, with advice. The card and the volume's page both show this one list. */
-import { bytes, count, duration, percent } from "../format";
+import { bytes, count, dateTime, duration, percent } from "../format";
 import { mountsAtBoot } from "./fstab";
 import { FULL_PERCENT, type Usage } from "./space";
 import { type MountState, type Severity, type Status, UNRESPONSIVE } from "./status";
@@ -112,6 +112,17 @@ function pathProblems({ paths }: MountState): Problem[] {
   });
 }
 
+/** A snapshot that has served its purpose is only in the history. */
+function snapshotProblems({ snapshot }: MountState): Problem[] {
+  if (!snapshot || snapshot.state === "finished") return [];
+  const which = `of ${dateTime(snapshot.sinceMs)} on ${snapshot.node}`;
+  if (snapshot.state === "running")
+    return [{ severity: "info", label: "Snapshot", title: `The snapshot ${which} has stored ${snapshot.store}` }];
+  const title = `The snapshot ${which} has failed, after it had stored ${snapshot.store}`;
+  const advice = "The volume is unharmed. Repeat the backup that used this snapshot.";
+  return [{ severity: "info", label: "Snapshot failed", title, detail: snapshot.reason, advice }];
+}
+
 function mountProblems({ volume, mount }: Evidence): Problem[] {
   if (!volume.mounted) {
     if (!volume.entry || !mountsAtBoot(volume.entry.options)) return [];
@@ -125,6 +136,7 @@ function mountProblems({ volume, mount }: Evidence): Problem[] {
   const problems = pathProblems(mount);
   if (mount.failure) problems.unshift({ severity: "danger", detail: mount.reason, ...MOUNT_FAILURES[mount.failure] });
   if (mount.frozen) problems.push({ severity: "info", label: "Frozen", title: mount.frozen, remedy: "thaw" });
+  problems.push(...snapshotProblems(mount));
   if (mount.hasLostChanges)
     problems.push({
       severity: "warning",

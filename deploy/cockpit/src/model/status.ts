@@ -1,6 +1,6 @@
 /** A volume's status, from `corral status --json`. */
 import { at, entries, isTrue, list, number, text, texts } from "../json";
-import { duration } from "../format";
+import { bytes, duration } from "../format";
 
 export interface Node {
   slot: number;
@@ -53,6 +53,16 @@ export interface Path {
   failure: string;
 }
 
+export interface Snapshot {
+  state: "running" | "finished" | "failed";
+  node: string;
+  sinceMs: number;
+  /** Such as "2 GiB of 20 GiB". */
+  store: string;
+  /** Why it has ended. */
+  reason: string;
+}
+
 /** The mount process's own report. `corral status --local` gets it without reading the disk. */
 export interface MountState {
   /** Null if the mount serves requests. */
@@ -61,6 +71,8 @@ export interface MountState {
   /** Of the mount process, not of its supervisor. 0 if it is unknown. */
   pid: number;
   frozen: string;
+  /** The running snapshot, or the last one. */
+  snapshot: Snapshot | null;
   paths: Path[];
   waiting: WaitingProcess[];
   notFenced: { slot: number; reason: string }[];
@@ -204,6 +216,18 @@ function describeFreeze(frozen: unknown, nowMs: number): string {
   return `Frozen by ${by} for ${duration(Math.max(0, nowMs - number(frozen, "since") * 1000))}${ends}. Writes are blocked.`;
 }
 
+function readSnapshot(snapshot: unknown): Snapshot | null {
+  if (!snapshot) return null;
+  const cause = text(snapshot, "cause");
+  return {
+    state: cause === "" ? "running" : cause === "finished" ? "finished" : "failed",
+    node: text(snapshot, "node"),
+    sinceMs: number(snapshot, "since") * 1000,
+    store: `${bytes(number(snapshot, "stored_bytes"))} of ${bytes(number(snapshot, "limit_bytes"))}`,
+    reason: text(snapshot, "reason"),
+  };
+}
+
 export function readMountState(status: unknown, nowMs = Date.now()): MountState {
   const mount = at(status, "mount");
   const poorLinks = [...list(mount, "cluster", "poor_links"), ...list(status, "absence", "poor_links")];
@@ -211,6 +235,7 @@ export function readMountState(status: unknown, nowMs = Date.now()): MountState 
     ...readFailure(status),
     pid: number(mount, "pid") || number(status, "hung_pid") || number(status, "absence", "pid"),
     frozen: describeFreeze(at(mount, "frozen"), nowMs),
+    snapshot: readSnapshot(at(mount, "snapshot")),
     paths: list(mount, "paths").map((path) => ({
       device: text(path, "device"),
       name: text(path, "path"),

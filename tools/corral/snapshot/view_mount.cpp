@@ -1,0 +1,103 @@
+#include "tools/corral/snapshot/view_mount.h"
+
+#include <cstring>
+#include <filesystem>
+#include <fstream>
+#include <ranges>
+
+#include <sys/mount.h>
+#include <sys/statvfs.h>
+
+#include "base/mount_table.h"
+#include "base/system_random.h"
+#include "fs/fuse/kernel/caller_groups.h"
+#include "fs/mount/host/dead_mount.h"
+#include "fs/mount/host/remount_watch.h"
+#include "fs/mount/options/front_settings.h"
+
+namespace corral {
+
+namespace {
+constexpr const char* kViewType = "fuse.corral-snapshot";
+/// Half of it holds metadata. The other half is for dirty data, and stays unused.
+constexpr std::uint64_t kViewCacheBytes = std::uint64_t{192} << 20;
+
+/// An old setuid program may have a hole that the live volume has fixed since.
+unsigned long flags_for_view(const std::string& live) {
+  const std::optional<MountEntry> mount = corral::top_mount_on(live);
+  return MS_RDONLY | MS_NOSUID | MS_NODEV | MS_NOATIME |
+         (mount ? flags_in_effect(*mount) & (MS_NOEXEC | MS_NOSYMFOLLOW) : 0);
+}
+}  // namespace
+
+Result<std::string> ViewMount::prepare_directory(const std::string& directory, const std::string& live) {
+  namespace files = std::filesystem;
+  std::error_code error;
+  // canonical() would fail on a dead view.
+  const files::path typed = files::absolute(directory + "/", error).lexically_normal().parent_path();
+  const std::string place = files::canonical(typed.parent_path(), error) / typed.filename();
+  if (const std::optional<MountEntry> top = corral::top_mount_on(place); top && top->type == kViewType) {
+    struct statvfs unused{};
+    if (statvfs(place.c_str(), &unused) != 0 && is_disconnected(errno)) umount2(place.c_str(), MNT_DETACH);
+  }
+  const std::string path = files::canonical(directory, error);
+  if (error) return fail(error.value(), "{}: {}; the view needs an empty directory", directory, error.message());
+  if (corral::top_mount_on(path))
+    return fail(EBUSY, "{} is a mount point already; unmount it, or choose another directory", directory);
+  if (!files::is_directory(path, error)) return fail(ENOTDIR, "{}: not a directory", directory);
+  if (live.starts_with(path + "/")) return fail(EINVAL, "a view on {} would hide {}", directory, live);
+  return path;
+}
+
+Task<Result<>> ViewMount::mount(Device& snapshot, bool has_acls, std::string live, std::string directory) {
+  MountArguments arguments;
+  // The journals of a frozen volume are clean, so a spectator misses nothing.
+  CO_TRY_VOID(arguments.add_options("lockproto=lock_nolock,spectator,noatime"));
+  arguments.finish();
+  arguments.filesystem.acl = has_acls;
+  arguments.filesystem.cache_bytes = kViewCacheBytes;
+  const Filesystem::Environment environment{.executor = loop_.executor(),
+                                            .device = snapshot,
+                                            .log = log_,
+                                            .random_seed = random_seed(),
+                                            .in_additional_groups = in_additional_groups};
+  CO_TRY(filesystem_, co_await Filesystem::mount(environment, arguments.filesystem));
+
+  FileDescriptor channel(open("/dev/fuse", O_RDWR | O_NONBLOCK | O_CLOEXEC));
+  if (!channel) co_return fail(errno, "/dev/fuse: {}", std::strerror(errno));
+  const std::string options =
+      fmt::format("fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other", channel.get());
+  if (::mount(live.c_str(), directory.c_str(), kViewType, flags_for_view(live), options.c_str()) != 0)
+    co_return fail(errno, "mounting the view on {}: {}", directory, std::strerror(errno));
+  number_ = corral::top_mount_on(directory).value_or(MountEntry()).device;
+  FrontSettings settings = front_settings(arguments, false);
+  settings.tracks_writers = false;
+  // It would tie this process to its reader's CPU, although most of its time goes to waiting for the mount process.
+  settings.follows_client = false;
+  front_ = Front::on_device(loop_, std::make_shared<const FuseDevice>(loop_, std::move(channel)), filesystem_.get(),
+                            VolumeFacts::of(*filesystem_), settings, Logger(log_));
+  CO_TRY_VOID(front_->connection().start());
+  CO_TRY_VOID(co_await front_->connection().ready());
+  // As in KernelMount::tune_page_cache(). A failure only costs speed.
+  std::ofstream(fmt::format("/sys/class/bdi/{}:{}/read_ahead_kb", major(number_), minor(number_))) << 4096;
+  co_return Result<>{};
+}
+
+Task<void> ViewMount::unmount() {
+  co_await helpers_.run([number = number_] {
+    for (const MountEntry& mount : std::views::reverse(read_mount_table()))
+      if (mount.device == number && mount.type == kViewType && is_in_sight(mount))
+        umount2(mount.directory.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH);
+  });
+  if (front_) {
+    front_->connection().disconnect();
+    co_await ended();
+  }
+  // It has nothing to write, and the device has kept any error.
+  if (filesystem_) static_cast<void>(co_await filesystem_->unmount());
+  filesystem_.reset();
+  if (front_) front_->connection().finish();
+  front_.reset();
+}
+
+}  // namespace corral
