@@ -32,6 +32,9 @@ class OldData final : public Device {
   Task<Result<>> save(std::uint64_t first_chunk, std::uint64_t end_chunk, ChunkSet skipped);
   /// Reads of the range fail from now on, except in chunks that are saved already.
   void exclude(ByteRange range);
+  std::size_t count_in(std::uint64_t region) const {
+    return regions_.contains(region) ? regions_.at(region).size() : 0;
+  }
   ChunkSet saved_in(std::uint64_t region) const;
   std::uint64_t stored_bytes() const { return places_ * kChunkBytes; }
   /// The store has refused a chunk that writers were already allowed to overwrite. It must not destroy this object.

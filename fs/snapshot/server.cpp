@@ -19,6 +19,10 @@ constexpr Duration kBetweenReports = 1s;
 /// A journal or a database's log then asks once for each half mebibyte.
 constexpr std::uint64_t kChunksSavedAhead = 7;
 
+/// In a region with so many saved chunks, random writes will probably reach the neighbours too.
+constexpr std::size_t kChunksOfBusyRegion = 8;
+constexpr std::uint64_t kNeighbourhoodChunks = 8;
+
 bool is_valid_request(const Message& request) {
   const auto overflows = [](ByteRange range) { return range.length == 0 || (range.offset | range.length) >> 62 != 0; };
   if (std::ranges::any_of(request.ranges, overflows)) return false;
@@ -284,7 +288,7 @@ Task<void> Server::serve(Member from, Message request) {
   if (request.type == Message::Type::exclude) {
     for (const ByteRange& range : request.ranges)
       old_->exclude(range);
-  } else if (const Result<ChunkSet> released = co_await save(request.ranges.front())) {
+  } else if (const Result<ChunkSet> released = co_await save(widen(request.ranges.front()))) {
     reply.released = *released;
   } else {
     store_failed(released.error());
@@ -293,16 +297,29 @@ Task<void> Server::serve(Member from, Message request) {
   context_.send(from, reply);
 }
 
+/// Each request costs its writer two more round trips, so the server saves what is likely to be requested next. The
+/// guess for random writes may waste space, and therefore stops at a quarter of the store.
+ByteRange Server::widen(ByteRange range) {
+  std::uint64_t first = range.first_chunk();
+  std::uint64_t end = range.end_chunk();
+  if (std::ranges::contains(recent_ends_, first)) {
+    end = std::min(end + kChunksSavedAhead, end_of_region(first));
+  } else if (old_->count_in(region_of(first)) >= kChunksOfBusyRegion &&
+             old_->stored_bytes() < options_.limit_bytes / 4) {
+    first -= first % kNeighbourhoodChunks;
+    end = (end + kNeighbourhoodChunks - 1) / kNeighbourhoodChunks * kNeighbourhoodChunks;
+  }
+  recent_ends_[saves_++ % recent_ends_.size()] = end;
+  return {first * kChunkBytes, (end - first) * kChunkBytes};
+}
+
 /// Returns all chunks of the region that may be overwritten.
 Task<Result<ChunkSet>> Server::save(ByteRange range) {
   const std::uint64_t first = range.first_chunk();
-  std::uint64_t end = range.end_chunk();
-  if (std::ranges::contains(recent_ends_, first)) end = std::min(end + kChunksSavedAhead, end_of_region(first));
-  recent_ends_[saves_++ % recent_ends_.size()] = end;
   // If the bitmap is unreadable, any chunk may be in use.
   ChunkSet released = (co_await free_in(region_of(first))).value_or(ChunkSet());
   CO_TRY_VOID(check_not_ended());
-  CO_TRY_VOID(co_await old_->save(first, end, released));
+  CO_TRY_VOID(co_await old_->save(first, range.end_chunk(), released));
   released.add(old_->saved_in(region_of(first)));
   co_return released;
 }

@@ -75,6 +75,7 @@ class Server {
   void tell_members(const Message& message);
   Task<void> watch();
   Task<void> serve(Member from, Message request);
+  ByteRange widen(ByteRange range);
   Task<Result<ChunkSet>> save(ByteRange range);
   Task<Result<ChunkSet>> free_in(std::uint64_t region);
   void store_failed(const Error& error);
