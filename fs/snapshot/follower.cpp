@@ -154,6 +154,8 @@ Task<void> Follower::abandon(EndCause cause, std::string reason) {
   }
   const Record found = (co_await read_record(context_.record)).value_or(Record{.id = id_});
   if (!is_active()) co_return;
+  // No server takes a snapshot over foreign data.
+  if (found.is_foreign) co_return stop();
   // A server writes the record only after the previous one has ended its snapshot, or was fenced.
   if (found.is_running() && id_ != 0 && found.id != id_) co_return stop();
   if (id_ == 0) summary.id = found.id;

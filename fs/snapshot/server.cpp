@@ -281,6 +281,8 @@ void Server::received(Member from, Message message) {
 Task<void> Server::serve(Member from, Message request) {
   while (phase_ == Phase::cutting)
     co_await changed_.wait();
+  if (has_ended() && request.id == options_.id)
+    co_return context_.send(from, message_with_summary(Message::Type::over));
   // Before the cut the sender may write freely, because its slot is there, and cut() will ask it to follow.
   if (phase_ != Phase::running) co_return context_.send(from, {.type = Message::Type::over, .id = request.id});
   if (request.id != options_.id) co_return context_.send(from, message_with_summary(Message::Type::follow));

@@ -30,8 +30,12 @@ void Snapshots::join(Cluster cluster) {
   context_.cluster->link.attach(LinkChannel::snapshots, this);
   for (const cluster::Slot* slot : core.monitor().occupied())
     if (slot->settings.serves_snapshot && slot->member() != context_.self) gate_.follow(slot->member(), 0, slot->name);
-  for (const Member& member : core.view().members)
-    if (core.monitor().is_damaged(member.node) && member != context_.self) gate_.follow(member, 0, member.describe());
+  for (const Member& member : core.view().members) {
+    const cluster::Slot* last = core.monitor().slot(member.node);
+    const bool may_serve = last == nullptr || last->protocol_version >= kProtocolOfSnapshots;
+    if (core.monitor().is_damaged(member.node) && may_serve && member != context_.self)
+      gate_.follow(member, 0, member.describe());
+  }
 }
 
 void Snapshots::view_installed() {
@@ -91,7 +95,9 @@ void Snapshots::connected(Member peer) {
 void Snapshots::deliver(Member from, Message message) {
   if (message.is_for_server()) {
     if (server_ != nullptr) return server_->received(from, std::move(message));
-    return send(from, {.type = Message::Type::over, .id = message.id});
+    const bool is_remembered = context_.latest && context_.latest->id == message.id;
+    return send(
+        from, {.type = Message::Type::over, .id = message.id, .summary = is_remembered ? *context_.latest : Summary()});
   }
   Follower* follower = gate_.follower_of(from);
   const bool is_followed = follower != nullptr && follower->id() == message.id;

@@ -29,11 +29,12 @@ Result<BlockNo> find_name(const std::vector<OfflineDirent>& entries, std::string
   return entry->inode;
 }
 
-Task<Result<NamedFiles>> list_files(const VolumeReader& volume, const OfflineInode& jindex) {
+Task<Result<NamedFiles>> list_files(const VolumeReader& volume, const OfflineInode& master,
+                                    const OfflineInode& jindex) {
   NamedFiles files;
   CO_TRY(files.journals, co_await volume.list(jindex));
   std::erase_if(files.journals, [](const OfflineDirent& entry) { return !entry.name.starts_with("journal"); });
-  CO_TRY(OfflineInode per_node, co_await volume.system_file("per_node"));
+  CO_TRY(OfflineInode per_node, co_await volume.find(master, "per_node"));
   CO_TRY(files.locals, co_await volume.list(per_node));
   co_return files;
 }
@@ -42,8 +43,9 @@ Task<Result<NamedFiles>> list_files(const VolumeReader& volume, const OfflineIno
 /// be neither.
 Task<Result<NamedFiles>> list_files(const VolumeReader& volume) {
   for (;;) {
-    CO_TRY(const OfflineInode jindex, co_await volume.system_file("jindex"));
-    Result<NamedFiles> files = co_await list_files(volume, jindex);
+    CO_TRY(const OfflineInode master, co_await volume.read_inode(BlockNo(volume.superblock().master_dir.addr)));
+    CO_TRY(const OfflineInode jindex, co_await volume.find(master, "jindex"));
+    Result<NamedFiles> files = co_await list_files(volume, master, jindex);
     if (files || files.error().kind() == ErrorKind::device) co_return files;
     CO_TRY(const OfflineInode now, co_await volume.system_file("jindex"));
     if (now.number() == jindex.number()) co_return files;
