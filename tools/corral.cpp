@@ -24,11 +24,11 @@ int run_command(int argc, char** argv) {
   app.require_subcommand(1);
   std::vector<const char*> words(argv, argv + argc);
   // CLI11 would split an argument of that program such as "[a,b]".
-  std::vector<std::string> program;
+  std::optional<std::vector<std::string>> program;
   if (const auto end = std::ranges::find(words, std::string_view("--"));
       end != words.end() && std::string_view(words[1]) == "snapshot") {
-    program.assign(end + 1, words.end());
-    if (!program.empty()) words.erase(end, words.end());
+    program.emplace(end + 1, words.end());
+    words.erase(end, words.end());
   }
   int status = 0;
   corral::add_status_command(app, status);

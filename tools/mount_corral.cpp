@@ -444,6 +444,7 @@ int take_over(CommandLine line, std::unique_ptr<Inheritance> inheritance) {
 }  // namespace
 
 int main(int argc, char** argv) {
+  reserve_standard_streams();
   if (argc == 2 && std::strcmp(argv[1], kServiceGuard) == 0) return run_service_guard();
   if (argc > 3 && std::strcmp(argv[1], kRunInScope) == 0) {
     complain(run_in_scope(argv[2], {argv + 3, argv + argc}).describe());

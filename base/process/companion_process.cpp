@@ -51,6 +51,13 @@ void close_descriptors(unsigned first, unsigned last) {
     close(static_cast<int>(descriptor));
 }
 
+void reserve_standard_streams() {
+  int opened = 0;
+  while (opened >= 0 && opened <= STDERR_FILENO)
+    opened = open("/", O_PATH);
+  if (opened >= 0) close(opened);
+}
+
 void silence_standard_streams() {
   const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
   for (int standard : {STDIN_FILENO, STDOUT_FILENO, STDERR_FILENO})

@@ -8,6 +8,10 @@ namespace corral {
 /// `descriptor` stays open, and the function returns its new number.
 int become_companion(const char* name, int descriptor);
 
+/// Call this first in main(). A caller may have closed a standard stream, and the next file would then get its number.
+/// Reads and writes of such a stream still fail.
+void reserve_standard_streams();
+
 /// Points standard input, output and error to /dev/null.
 void silence_standard_streams();
 

@@ -38,7 +38,8 @@ JSON_KEYS(Invitation, socket)
 /// The channel, the store and the shared memory.
 using Descriptors = DescriptorMessage<char, 3>;
 
-/// A length of 0 only asks whether the snapshot still holds.
+/// A length of 0 is the command's last message. It says that the view has served its purpose, and asks whether the
+/// snapshot has held until now.
 struct Read {
   std::uint32_t buffer = 0;
   std::uint64_t offset_bytes = 0;

@@ -12,7 +12,7 @@ namespace {
 constexpr std::uint64_t kMostRequestedChunks = 64;
 /// Their message stays far below kLinkMessageBytesMax.
 constexpr std::size_t kMostExcludedRanges = 4096;
-constexpr Duration kBetweenProbes = std::chrono::milliseconds(25);
+constexpr Duration kBetweenProbes = std::chrono::milliseconds(10);
 /// The server reads a bitmap and the chunks, and the disk may be saturated.
 constexpr int kRoundTripsPerRequest = 4;
 }  // namespace
@@ -79,6 +79,7 @@ void Follower::take_reply(const Message& reply) {
     released_.add(region_of(request.message.ranges.front().first_chunk()), reply.released);
   requested_chunks_ -= request.chunks;
   requests_.erase(found);
+  last_reply_ = context_.executor.now();
   changed_.notify_all();
 }
 
@@ -102,6 +103,12 @@ void Follower::fail(Error reason) {
   changed_.notify_all();
 }
 
+/// There must be a request.
+Time Follower::overdue_at() const {
+  const Time sent = requests_.begin()->second.sent;
+  return std::min(sent + kPromptReply, std::max(sent, last_reply_) + kLongestSilence);
+}
+
 Task<void> Follower::watch() {
   while (is_active()) {
     if (is_server_lost_) {
@@ -113,7 +120,7 @@ Task<void> Follower::watch() {
                                    server_name_, context_.name));
     } else if (requests_.empty()) {
       co_await changed_.wait();
-    } else if (const Time due = requests_.begin()->second.sent + kPromptReply; context_.executor.now() < due) {
+    } else if (const Time due = overdue_at(); context_.executor.now() < due) {
       co_await context_.executor.sleep_until(due);
     } else {
       co_await add_up_delay();
@@ -130,7 +137,7 @@ Task<void> Follower::add_up_delay() {
   const Time now = executor.now();
   if (!requests_.empty()) {
     const Time sent = requests_.begin()->second.sent;
-    if (now - sent >= kPromptReply + kRoundTripsPerRequest * (now - began)) {
+    if (now >= overdue_at() + kRoundTripsPerRequest * (now - began)) {
       delay_ -= std::min(delay_, (now - delay_counted_until_) / 10);
       delay_ += std::min(now - std::max(sent, delay_counted_until_), 2 * kPromptReply);
       delay_counted_until_ = now;

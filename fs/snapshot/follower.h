@@ -18,6 +18,8 @@ class Follower {
  public:
   /// A request may take this long for free, plus some of the shared disk's round trips.
   static constexpr Duration kPromptReply = std::chrono::milliseconds(100);
+  /// The same for a time without any reply, which no backlog explains.
+  static constexpr Duration kLongestSilence = std::chrono::milliseconds(25);
   /// The waits for slower requests add up to this limit. A tenth of the time that passes is forgiven.
   static constexpr Duration kPatience = std::chrono::seconds(2);
 
@@ -53,6 +55,7 @@ class Follower {
   bool is_active() const { return !is_over_ && !failure_; }
   bool is_released(std::uint64_t chunk) const;
   Task<Result<>> ask(Message message, std::uint64_t chunks);
+  Time overdue_at() const;
   Task<void> add_up_delay();
   Task<void> abandon(EndCause cause, std::string reason);
 
@@ -64,6 +67,7 @@ class Follower {
   std::map<std::uint64_t, Request> requests_;  ///< without a reply, by number
   std::uint64_t last_request_;
   std::uint64_t requested_chunks_ = 0;
+  Time last_reply_{};
   Duration delay_{};
   Time delay_counted_until_{};
   bool is_server_lost_ = false;

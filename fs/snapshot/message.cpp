@@ -18,6 +18,8 @@ std::string_view name_of(EndCause cause) {
       return "no-reply";
     case EndCause::host_lost:
       return "host-lost";
+    case EndCause::view_lost:
+      return "view-lost";
     case EndCause::older_node:
       return "older-node";
   }

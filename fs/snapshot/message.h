@@ -21,6 +21,7 @@ enum class EndCause : std::uint8_t {
   store_failed,  ///< the store, or the volume's resource index, gives errors
   no_reply,      ///< its server has kept a writer waiting
   host_lost,     ///< its server has unmounted the volume, or has left the cluster
+  view_lost,     ///< its command was killed, or its view has failed
   older_node,    ///< a node of an older release has connected
 };
 std::string_view name_of(EndCause cause);

@@ -103,9 +103,13 @@ class SharedDisk(Mapping):
         two.run("dd if=/dev/zero of=/mnt/plain bs=1M count=4 conv=notrunc,fsync 2>/dev/null")
         self.assertIn("Text file busy", one.run("cat /view/early 2>&1 >/dev/null || true"))
         self.assertIn("Input/output error", one.run("cat /view/late 2>&1 >/dev/null || true"))
-        self.assertEqual(self.digest(one, "/view/plain"), written)
+        # Unlike in digest(), an error must not look like wrong data.
+        copy = "dd if=/view/plain of=/tmp/copy bs=1M iflag=direct 2>/tmp/errors"
+        self.assertEqual(one.run(f"if {copy}; then md5sum </tmp/copy; else cat /tmp/errors; tail -5 /tmp/log; fi"),
+                         written)
         one.run("umount /view")
         two.run("corral unmap /mnt/early && corral unmap /mnt/late && rm /mnt/early /mnt/late /mnt/plain")
+        two.run("umount /mnt && wait")
         self.end()
 
     def test_changed_table(self):

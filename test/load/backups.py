@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
-"""Backs up PostgreSQL and a verifying guest from snapshots, while both work and a third node is killed. Each backup must
-start, and must have all that was acknowledged before corral snapshot began.
+"""Backs up PostgreSQL and a verifying guest from snapshots, while both work and a third node is killed. Each backup
+must start, and must have all that was acknowledged before corral snapshot began.
 
   CORRAL_BACKUPS    their number (20)"""
 
@@ -48,7 +48,7 @@ class Backups(cluster.ClusterTest):
             place, number = STAMP.unpack_from(disk, offset)
             self.assertEqual(disk[offset:offset + BLOCK], STAMP.pack(place, number) * (BLOCK // STAMP.size))
             self.assertEqual(place, offset if number else 0)
-            self.assertTrue(flushed.get(offset, 0) <= number <= latest.get(offset, 0), f"block {offset}: write {number}")
+            self.assertTrue(flushed.get(offset, 0) <= number <= latest.get(offset, 0), (offset, number))
 
     def back_up(self, number: int, database: PostgreSql, guest: Guest) -> None:
         server, victim = self.nodes[number % 2], self.nodes[2]

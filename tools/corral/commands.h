@@ -2,6 +2,7 @@
 /// sets `status` to 0, to kUsage or kFailed (outcome.h), or to a value that is named here. `status` outlives the parse.
 #pragma once
 
+#include <optional>
 #include <string>
 #include <vector>
 
@@ -55,7 +56,7 @@ void add_freeze_command(CLI::App& app, int& status);
 void add_thaw_command(CLI::App& app, int& status);
 
 /// `program` has the words after "--". Its exit status is passed on. With --check, 4: the volume has errors.
-void add_snapshot_command(CLI::App& app, std::vector<std::string> program, int& status);
+void add_snapshot_command(CLI::App& app, std::optional<std::vector<std::string>> program, int& status);
 
 void add_map_command(CLI::App& app, int& status);
 void add_unmap_command(CLI::App& app, int& status);

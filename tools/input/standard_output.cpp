@@ -10,6 +10,8 @@
 #include <poll.h>
 #include <unistd.h>
 
+#include "base/process/companion_process.h"
+
 namespace corral {
 
 namespace {
@@ -46,6 +48,7 @@ extern "C" void die_if_output_is_broken(int) {
 }  // namespace
 
 int run_tool(const char* name, int failure_status, const std::function<int()>& body) {
+  reserve_standard_streams();
   running_tool = {name, failure_status, std::set_terminate(exit_if_output_has_failed)};
   std::signal(SIGPIPE, die_if_output_is_broken);
   const int status = body();

@@ -103,6 +103,7 @@ fuse_entry_out RequestContext::encode(const Entry& entry, Validity validity) {
 
 void RequestContext::refuse(Request& request, const Error& error) {
   ++counters.errors;
+  if (error.kind() != ErrorKind::expected || error.code() == ETXTBSY) ++counters.failures;
   if (error.kind() != ErrorKind::expected && filesystem != nullptr)
     report_damage(*filesystem, request, inode_of(request), error);
   if (error.kind() != ErrorKind::expected && logged_.size() < kMostLogged && logged_.insert(error.describe()).second)

@@ -29,6 +29,7 @@ namespace corral {
 struct FrontCounters {
   std::array<std::uint64_t, protocol::kOpcodes> requests{};  ///< by opcode
   std::uint64_t errors = 0;                                  ///< error replies
+  std::uint64_t failures = 0;  ///< of those, the ones for damage, the disk or a mapped file
   std::uint64_t bytes_read = 0;
   std::uint64_t bytes_written = 0;
   std::uint64_t answered_by_threads = 0;  ///< early_reply.h

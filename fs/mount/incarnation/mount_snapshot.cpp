@@ -83,7 +83,9 @@ class MountSnapshot::Client {
 
   EventLoop::Drained drain() {
     if (!channel::receive_all<channel::Read>(socket_.get(), [this](channel::Read one) { reads_.spawn(read(one)); }))
-      stop(EndCause::finished, "its view was unmounted, or its command has exited");
+      stop(is_finished_ ? EndCause::finished : EndCause::view_lost,
+           is_finished_ ? "its view was unmounted, or its command has exited"
+                        : "corral snapshot was killed, or its view has failed");
     return EventLoop::Drained::all;
   }
 
@@ -96,7 +98,8 @@ class MountSnapshot::Client {
     if (!is_taken_ || request.buffer >= channel::kBuffers || request.length_bytes > channel::kBufferBytes ||
         (request.offset_bytes | request.length_bytes) % server_->geometry().sector_bytes != 0)
       co_return fail(EINVAL, "the read is invalid");
-    if (request.length_bytes == 0) co_return co_await server_->confirm();
+    is_finished_ = request.length_bytes == 0;
+    if (is_finished_) co_return co_await server_->confirm();
     const ReadSpan all = std::as_writable_bytes(buffers_->words());
     co_return co_await server_->read(request.offset_bytes,
                                      all.subspan(request.buffer * channel::kBufferBytes, request.length_bytes));
@@ -112,6 +115,7 @@ class MountSnapshot::Client {
   std::optional<SharedMemory> buffers_;
   std::unique_ptr<snapshot::Server> server_;
   bool is_taken_ = false;
+  bool is_finished_ = false;
   std::stop_source stopping_;
   std::unique_ptr<EventLoop::Watch> watch_;
   Scope reads_;

@@ -66,8 +66,9 @@ class SnapshotTest(cluster.ClusterTest):
     @contextlib.contextmanager
     def command_in_view(self, node, *options):
         """Yields corral snapshot, whose command exits with 0 when its input is closed."""
-        with subprocess.Popen([tool("corral"), "snapshot", *options, node.root, self.view, "--", "sh", "-c", "echo; cat"],
-                              stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as job:
+        command = [tool("corral"), "snapshot", *options, node.root, self.view, "--", "sh", "-c", "echo; cat"]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                              text=True) as job:
             if job.stdout.readline() != "\n":
                 self.fail(job.stderr.read())
             yield job
@@ -144,7 +145,8 @@ class OnFile(Contents, SnapshotTest):
         wait_until(lambda: written, "the counter starts")
         for node in nodes * 2:
             before = written[-1]
-            output = corral("snapshot", node.root, self.view, "--", "tail", "-qc12", *(one.name for one in nodes)).stdout
+            names = [one.name for one in nodes]
+            output = corral("snapshot", node.root, self.view, "--", "tail", "-qc12", *names).stdout
             first, second, third = map(int, output.split())
             self.assertTrue(before <= third <= second <= first <= third + 1, (before, output))
         stop.set()
@@ -163,7 +165,8 @@ class OnFile(Contents, SnapshotTest):
             os.chmod(two.path("secret"), 0o644)
             os.setxattr(two.path("public"), "user.note", b"new")
             self.assertIn("Permission denied", run(*AS_NOBODY, "cat", f"{self.view}/secret", check=False).stderr)
-            self.assertEqual(run(*AS_NOBODY, "cat", f"{self.view}/granted", f"{self.view}/link").stdout, "grantedpublic")
+            self.assertEqual(run(*AS_NOBODY, "cat", f"{self.view}/granted", f"{self.view}/link").stdout,
+                             "grantedpublic")
             self.assertEqual(os.getxattr(f"{self.view}/public", "user.note"), b"old")
             self.assertIn("Read-only", run("touch", f"{self.view}/public", check=False).stderr)
             self.assertEqual([store.st_mode & 0o777 for store in stores_of(one)], [0o600])
@@ -182,8 +185,11 @@ class Commands(SnapshotTest):
                       check=False)
         self.assertEqual((done.returncode, done.stdout), (3, f"{self.view}\n<[a,b]><><--check>"))
         self.assertEqual(corral(*take, "--", "no-such-program", check=False).returncode, 127)
-        self.assertEqual(corral("snapshot", one.root, check=False).returncode, 2)
-        for arguments, words in [((*take, "--store", one.root), "on the volume itself"),
+        for arguments in (("snapshot", one.root), (*take, "--")):
+            self.assertEqual(corral(*arguments, check=False).returncode, 2)
+        os.mkdir(two.path("inside"))
+        for arguments, words in [((*take, "--store", one.root), "on a Corral volume"),
+                                 (("snapshot", one.root, two.path("inside")), "on a Corral volume"),
                                  ((*take, "--store-size", "5"), "with a unit"),
                                  (("snapshot", one.root, two.root), "mount point already"),
                                  (("snapshot", one.root, self.folder), "would hide"),
@@ -210,7 +216,8 @@ class Commands(SnapshotTest):
         for command in commands:
             places = {"/mydata": one.root, "/mnt/view": self.view, "/backup": backups}
             typed = re.sub(r"(?<= )(/mydata|/mnt/view|/backup)\b", lambda found: places[found[1]], command)
-            run("sh", "-c", typed, env={**os.environ, "PATH": f"{os.path.dirname(tool('corral'))}:{os.environ['PATH']}"})
+            path = f"{os.path.dirname(tool('corral'))}:{os.environ['PATH']}"
+            run("sh", "-c", typed, env={**os.environ, "PATH": path})
         self.assertEqual(run("tar", "-xOf", f"{backups}/mydata.tar", "./document").stdout, "text")
         self.umount_all()
 
@@ -233,6 +240,29 @@ class Commands(SnapshotTest):
         self.assertEqual(done.returncode, 4, done.stderr)
         self.assertIn(f"inode {inode}", done.stdout)
         one.umount()
+        with open(self.image, "r+b") as image:
+            os.pwrite(image.fileno(), bytes(4096), inode * 4096)
+        one.start()
+        wait_until(one.ready, "it mounts again", 90)
+        done = corral("snapshot", one.root, self.view, "--", "sh", "-c", "cat directory/victim; true", check=False)
+        self.assertEqual(done.returncode, 8, done.stderr)
+        one.umount()
+
+    def test_nohup_and_closed_streams(self):
+        """Of the mount too, whose first files would otherwise get the numbers of those streams."""
+        node = self.new_node()
+        closed = ("sh", "-c", 'exec "$@" <&- >&- 2>&-', "sh")
+        run(*closed, *(word for word in node.command if word != "-f"), timeout=60)
+        write(node.path("file"), b"text")
+        done = run("nohup", tool("corral"), "snapshot", node.root, self.view, "--", "sh", "-c",
+                   "kill -HUP $PPID $$; sleep 0.2; cat file")
+        self.assertEqual(done.stdout, "text")
+        run(*closed, tool("corral"), "snapshot", node.root, self.view, timeout=60)
+        self.assertEqual(read(f"{self.view}/file"), b"text")
+        run("umount", self.view)
+        self.wait_for_cause(node, "finished")
+        run("umount", node.root)
+        self.umount_all()
 
     def test_read_only_and_single_node_mounts(self):
         writer, reader = self.new_node(), self.new_node("ro")
@@ -325,9 +355,20 @@ class Endings(SnapshotTest):
         one, two = self.start()
         with self.command_in_view(one) as job:
             job.kill()
-        self.wait_for_cause(two, "finished")
+        self.wait_for_cause(two, "view-lost")
         overwrite(two.path("file"), b"new" * MIB)
+        os.symlink("view", link := f"{self.folder}/link")
+        corral("snapshot", one.root, link, "--", "true")
         self.assert_next_one_works(one)
+
+    def test_view_unmounted_under_the_command(self):
+        one, two = self.start()
+        for how in ("--lazy", "--force"):
+            with self.command_in_view(one) as job:
+                run("umount", how, self.view, check=False)
+                self.assert_failed(job, "unmounted before the command had exited")
+            self.wait_for_cause(two, "view-lost")
+        self.umount_all()
 
     def test_unmount(self):
         one, two = self.start()

@@ -37,6 +37,7 @@ struct SnapshotArguments {
   std::optional<std::uint64_t> store_bytes;
   std::uint32_t timeout_seconds = 10;
   bool check = false;
+  bool lacks_program = false;  ///< as after an unset shell variable
 
   bool stays() const { return !check && program.empty(); }
 };
@@ -76,10 +77,19 @@ class SnapshotRun {
   int run(StoreFile store) { return loop_.run_until_done(take_and_use(std::move(store))); }
 
  private:
+  /// Those that the caller ignores, as nohup(1) does, stay ignored for the program too.
+  Result<> watch_signals() {
+    for (const int signal : {SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGCHLD}) {
+      struct sigaction before{};
+      sigaction(signal, nullptr, &before);
+      if (before.sa_handler == SIG_IGN && signal != SIGCHLD) continue;
+      TRY(signals_.emplace_back(), loop_.watch_signals({signal}, [this](int received) { take_signal(received); }));
+    }
+    return {};
+  }
+
   Task<int> take_and_use(StoreFile store) {
-    const auto signals =
-        loop_.watch_signals({SIGINT, SIGTERM, SIGHUP, SIGQUIT, SIGCHLD}, [this](int signal) { take_signal(signal); });
-    if (!signals) co_return report_failure(signals.error());
+    if (const Result<> watched = watch_signals(); !watched) co_return report_failure(watched.error());
     const snapshot_channel::SnapshotRequest request{.limit_bytes = store.limit_bytes,
                                                     .timeout_seconds = arguments_.timeout_seconds,
                                                     .reads_free_as_zeros = arguments_.check};
@@ -90,16 +100,21 @@ class SnapshotRun {
       Logger(log_).error("{}: {}; the view gives errors from now on", arguments_.view, reason.describe());
     };
     ViewMount view(loop_, helpers_, log_);
-    Result<int> status = co_await mount_and_use(view);
+    const Result<int> status = co_await mount_and_use(view);
+    Result<> use = status ? view.check_served() : std::unexpected(status.error());
     co_await view.unmount();
-    const Result<> held = co_await device_.finish();
-    if (!held) co_return report_failure(held.error().within("do not rely on what was read from " + arguments_.view));
-    co_return status ? *status : report_failure(status.error());
+    const Result<> held = co_await device_.finish(std::move(use));
+    co_return held ? *status
+                   : report_failure(held.error().within("do not rely on what was read from " + arguments_.view));
   }
 
   Task<Result<int>> mount_and_use(ViewMount& view) {
     CO_TRY_VOID(co_await view.mount(device_, device_.has_acls(), live_, arguments_.view));
-    if (!arguments_.stays()) co_return co_await run_program();
+    if (!arguments_.stays()) {
+      const int status = co_await run_program();
+      CO_TRY_VOID(view.check_mounted());
+      co_return status;
+    }
     // Until now, Ctrl-C had to end this process too.
     setsid();
     silence_standard_streams();
@@ -181,6 +196,7 @@ class SnapshotRun {
   EventLoop loop_;
   HelperThreads helpers_{loop_, 1};
   SnapshotDevice device_;
+  std::vector<std::unique_ptr<EventLoop::Watch>> signals_;
   pid_t child_ = 0;
   Signal child_changed_{loop_.executor()};
   Event is_done_{loop_.executor()};
@@ -189,6 +205,7 @@ class SnapshotRun {
 Result<> check_usage(const SnapshotArguments& arguments) {
   if (arguments.check && (!arguments.view.empty() || !arguments.program.empty()))
     return fail(EINVAL, "--check takes only the mount point");
+  if (arguments.lacks_program) return fail(EINVAL, "a command must follow --");
   if (!arguments.check && arguments.view.empty())
     return fail(EINVAL, "name a directory for the view, as in: corral snapshot {} /mnt/view", arguments.mount_point);
   return {};
@@ -219,7 +236,7 @@ Result<int> run_snapshot(SnapshotArguments arguments) {
   if (!arguments.check) {
     TRY(arguments.view, ViewMount::prepare_directory(arguments.view, mount.directory));
   }
-  TRY(StoreFile store, create_store_file(arguments.store, arguments.store_bytes, mount.number));
+  TRY(StoreFile store, create_store_file(arguments.store, arguments.store_bytes));
   if (arguments.stays()) return run_in_background(std::move(arguments), mount, std::move(store));
   setenv("PWD", arguments.view.c_str(), 1);
   return SnapshotRun(std::move(arguments), mount, FileDescriptor()).run(std::move(store));
@@ -227,9 +244,10 @@ Result<int> run_snapshot(SnapshotArguments arguments) {
 
 }  // namespace
 
-void add_snapshot_command(CLI::App& app, std::vector<std::string> program, int& status) {
+void add_snapshot_command(CLI::App& app, std::optional<std::vector<std::string>> program, int& status) {
   const auto arguments = std::make_shared<SnapshotArguments>();
-  arguments->program = std::move(program);
+  arguments->lacks_program = program && program->empty();
+  if (program) arguments->program = *std::move(program);
   CLI::App* command = app.add_subcommand("snapshot", "Mount a temporary, read-only view of a running volume");
   command->add_option("directory", arguments->mount_point, "Mount point of the volume")->required();
   command->add_option("view", arguments->view, "Where to mount the view");

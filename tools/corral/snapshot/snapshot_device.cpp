@@ -87,15 +87,15 @@ void SnapshotDevice::abort(Error reason) {
 }
 
 /// It waits for the mount process, so that the next command finds no snapshot.
-Task<Result<>> SnapshotDevice::finish() {
+Task<Result<>> SnapshotDevice::finish(Result<> use) {
   on_loss = nullptr;
-  const Result<> holds = co_await fetch(0, {});
+  if (first_failure_) use = std::unexpected(first_failure_->within("a read of the snapshot has failed"));
+  if (ended_) use = std::unexpected(*ended_);
+  if (use) use = co_await fetch(0, {});
   shutdown(socket_.get(), SHUT_WR);
   while (watch_)
     co_await changed_.wait();
-  CO_TRY_VOID(holds);
-  if (first_failure_) co_return std::unexpected(first_failure_->within("a read of the snapshot has failed"));
-  co_return Result<>{};
+  co_return use;
 }
 
 /// The spans fit one buffer.

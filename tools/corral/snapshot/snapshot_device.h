@@ -33,8 +33,8 @@ class SnapshotDevice final : public Device {
   std::function<void(const Error& reason)> on_loss;
   /// Fails all reads at once, even if the mount process hangs.
   void abort(Error reason);
-  /// Ends the snapshot. Fails if it had ended before, or if any read has failed.
-  Task<Result<>> finish();
+  /// Ends the snapshot. Fails if it had ended before, if any read has failed, or with `use`.
+  Task<Result<>> finish(Result<> use = {});
 
   const std::string& name() const override { return name_; }
   const DeviceGeometry& geometry() const override { return geometry_; }

@@ -15,8 +15,7 @@ struct StoreFile {
   std::uint64_t limit_bytes = 0;
 };
 
-/// `volume` is the st_dev of the live mount. The default limit is half of the directory's free space.
-Result<StoreFile> create_store_file(const std::string& directory, std::optional<std::uint64_t> limit_bytes,
-                                    dev_t volume);
+/// The default limit is half of the directory's free space.
+Result<StoreFile> create_store_file(const std::string& directory, std::optional<std::uint64_t> limit_bytes);
 
 }  // namespace corral

@@ -14,11 +14,13 @@
 #include "fs/mount/host/dead_mount.h"
 #include "fs/mount/host/remount_watch.h"
 #include "fs/mount/options/front_settings.h"
+#include "tools/corral/mounts.h"
 
 namespace corral {
 
 namespace {
 constexpr const char* kViewType = "fuse.corral-snapshot";
+constexpr int kMostSymlinks = 40;
 /// Half of it holds metadata. The other half is for dirty data, and stays unused.
 constexpr std::uint64_t kViewCacheBytes = std::uint64_t{192} << 20;
 
@@ -34,8 +36,14 @@ Result<std::string> ViewMount::prepare_directory(const std::string& directory, c
   namespace files = std::filesystem;
   std::error_code error;
   // canonical() would fail on a dead view.
-  const files::path typed = files::absolute(directory + "/", error).lexically_normal().parent_path();
-  const std::string place = files::canonical(typed.parent_path(), error) / typed.filename();
+  files::path place = files::absolute(directory, error);
+  for (int links = 0; links < kMostSymlinks; ++links) {
+    place = (place / "").lexically_normal().parent_path();
+    place = files::canonical(place.parent_path(), error) / place.filename();
+    const files::path target = files::read_symlink(place, error);
+    if (error) break;
+    place = place.parent_path() / target;
+  }
   if (const std::optional<MountEntry> top = corral::top_mount_on(place); top && top->type == kViewType) {
     struct statvfs unused{};
     if (statvfs(place.c_str(), &unused) != 0 && is_disconnected(errno)) umount2(place.c_str(), MNT_DETACH);
@@ -45,6 +53,9 @@ Result<std::string> ViewMount::prepare_directory(const std::string& directory, c
   if (corral::top_mount_on(path))
     return fail(EBUSY, "{} is a mount point already; unmount it, or choose another directory", directory);
   if (!files::is_directory(path, error)) return fail(ENOTDIR, "{}: not a directory", directory);
+  if (mount_containing(path))
+    return fail(EINVAL, "{} is on a Corral volume, where another node could remove it; choose a local directory",
+                directory);
   if (live.starts_with(path + "/")) return fail(EINVAL, "a view on {} would hide {}", directory, live);
   return path;
 }
@@ -70,6 +81,7 @@ Task<Result<>> ViewMount::mount(Device& snapshot, bool has_acls, std::string liv
   if (::mount(live.c_str(), directory.c_str(), kViewType, flags_for_view(live), options.c_str()) != 0)
     co_return fail(errno, "mounting the view on {}: {}", directory, std::strerror(errno));
   number_ = corral::top_mount_on(directory).value_or(MountEntry()).device;
+  directory_ = std::move(directory);
   FrontSettings settings = front_settings(arguments, false);
   settings.tracks_writers = false;
   // It would tie this process to its reader's CPU, although most of its time goes to waiting for the mount process.
@@ -81,6 +93,18 @@ Task<Result<>> ViewMount::mount(Device& snapshot, bool has_acls, std::string liv
   // As in KernelMount::tune_page_cache(). A failure only costs speed.
   std::ofstream(fmt::format("/sys/class/bdi/{}:{}/read_ahead_kb", major(number_), minor(number_))) << 4096;
   co_return Result<>{};
+}
+
+Result<> ViewMount::check_served() const {
+  if (!front_ || front_->counters().failures == 0) return {};
+  return fail(EIO, "the view has returned errors, for damage (corral snapshot --check) or for files under corral map");
+}
+
+Result<> ViewMount::check_mounted() const {
+  if (front_->connection().reads_requests() &&
+      corral::top_mount_on(directory_).value_or(MountEntry()).device == number_)
+    return {};
+  return fail(ENOTCONN, "the view was unmounted before the command had exited");
 }
 
 Task<void> ViewMount::unmount() {
