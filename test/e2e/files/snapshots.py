@@ -69,6 +69,7 @@ class SnapshotTest(cluster.ClusterTest):
         command = [tool("corral"), "snapshot", *options, node.root, self.view, "--", "sh", "-c", "echo; cat"]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
                               text=True) as job:
+            assert job.stdout and job.stderr
             if job.stdout.readline() != "\n":
                 self.fail(job.stderr.read())
             yield job
@@ -88,8 +89,9 @@ class SnapshotTest(cluster.ClusterTest):
         wait_until(lambda: snapshot_in_status(node).get("cause") == cause, f"{node.name} shows the cause {cause!r}")
 
 
-class Contents:
-    def test_one_instant_beside_changes_a_death_and_a_join(self):
+class Contents(SnapshotTest):
+    def check_one_instant(self, can_trim):
+        """Beside changes, a death and a join."""
         one, two, three = self.mount_all()
         old = {f"file{number}": os.urandom(number * 37_001) for number in range(30)}
         for number, (name, contents) in enumerate(old.items()):
@@ -107,19 +109,22 @@ class Contents:
         for name in list(old)[2::3]:
             overwrite(three.path(name), b"new" * len(old[name]))
         write(two.path("later"), os.urandom(8 * MIB), sync=True)
-        corral("trim", two.root, check=self.can_trim)
+        if can_trim:
+            corral("trim", two.root)
         self.assertEqual({name: read(f"{self.view}/{name}") for name in os.listdir(self.view)}, old)
         run("umount", self.view)
         self.wait_for_cause(three, "finished")
         self.umount_all()
 
 
-class OnLun(Contents, SnapshotTest, cluster.LunTest):
-    can_trim = False
+class OnLun(Contents, cluster.LunTest):
+    def test_one_instant(self):
+        self.check_one_instant(can_trim=False)
 
 
-class OnFile(Contents, SnapshotTest):
-    can_trim = True
+class OnFile(Contents):
+    def test_one_instant(self):
+        self.check_one_instant(can_trim=True)
 
     def test_the_cut_is_one_instant_on_all_nodes(self):
         """Each number is written on one node after the other, so no instant has a later file ahead of an earlier."""
@@ -137,7 +142,7 @@ class OnFile(Contents, SnapshotTest):
             for file in files:
                 os.close(file)
 
-        written = []
+        written: list[int] = []
         counter = threading.Thread(target=count)
         counter.start()
         self.addCleanup(counter.join)
