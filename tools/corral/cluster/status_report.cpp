@@ -289,9 +289,9 @@ std::string describe_cluster(const cluster::Observation& seen) {
 }
 
 std::string describe_snapshot(const reports::Snapshot& snapshot) {
-  const std::string which = fmt::format("on {}, of {:%Y-%m-%d %H:%M:%S}, store {} of {}", escaped(snapshot.node),
-                                        fmt::localtime(snapshot.since), describe_bytes(snapshot.stored_bytes),
-                                        describe_bytes(snapshot.limit_bytes));
+  std::string which = fmt::format("on {}, of {:%Y-%m-%d %H:%M:%S}, store {} of {}", escaped(snapshot.node),
+                                  fmt::localtime(snapshot.since), describe_bytes(snapshot.stored_bytes),
+                                  describe_bytes(snapshot.limit_bytes));
   if (snapshot.is_running()) return which;
   return fmt::format("{}; {}: {}", which, snapshot.has_failed() ? "failed" : "ended", escaped(snapshot.reason));
 }

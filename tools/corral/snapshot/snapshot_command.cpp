@@ -263,8 +263,8 @@ void add_snapshot_command(CLI::App& app, std::optional<std::vector<std::string>>
       ->transform(time_in_seconds())
       ->check(CLI::Range(1U, 86400U));
   command->footer(
-      "The snapshot lasts until the view is unmounted. With -- COMMAND at the end, it runs the command in the view\n"
-      "and lasts as long as that: corral snapshot /mydata /mnt/view -- restic backup .");
+      "The snapshot lasts until the view is unmounted, or as long as a command:\n"
+      "  corral snapshot /mydata /mnt/view -- restic backup .");
   command->callback([arguments, &status] {
     if (const Result<> valid = check_usage(*arguments); !valid) throw CLI::ValidationError(valid.error().message());
     const Result<int> done = run_snapshot(*arguments);

@@ -48,7 +48,7 @@ Result<std::string> ViewMount::prepare_directory(const std::string& directory, c
     struct statvfs unused{};
     if (statvfs(place.c_str(), &unused) != 0 && is_disconnected(errno)) umount2(place.c_str(), MNT_DETACH);
   }
-  const std::string path = files::canonical(directory, error);
+  std::string path = files::canonical(directory, error);
   if (error) return fail(error.value(), "{}: {}; the view needs an empty directory", directory, error.message());
   if (corral::top_mount_on(path))
     return fail(EBUSY, "{} is a mount point already; unmount it, or choose another directory", directory);
