@@ -122,7 +122,7 @@ TEST_CASE("a server that is slow or hung costs writers at most 3 s, once", "[sna
   const Duration usual = cluster.overwrite(1);
   cluster.must(write(cluster[1], cluster.image, 0, std::string(kImageChunks * kChunkBytes, 'o')));
   cluster.take();
-  // Its heartbeats go on, so the cluster keeps it.
+  // Its heartbeats continue, so it stays a member.
   const Duration latency = GENERATE(as<Duration>(), 90ms, 200ms, 700ms, 4s);
   cluster.nodes[0]->device.set_latency({.least = latency, .most = latency});
   CHECK(cluster.overwrite(1) < usual + 3s);
