@@ -23,15 +23,18 @@ OLD_TIME_NS = 1_000_000_000 * 10**9
 # VFS_CAP_REVISION_2, with CAP_NET_RAW permitted.
 CAPABILITY = struct.pack("<5I", 0x02000000, 1 << 13, 0, 0, 0)
 
-# Each call grows the file by many WRITEs, which the kernel sends at once.
+# After a line of input, one call grows the file by many WRITEs. The second half of its buffer maps the other file.
 GROW_DIRECTLY = """
-import mmap, os, sys
-file = os.open(sys.argv[1], os.O_WRONLY | os.O_DIRECT)
-data = mmap.mmap(-1, 200 << 20)
-data.write(b"x" * len(data))
-while True:
-    os.ftruncate(file, 0)
-    os.pwrite(file, data, 0)
+import ctypes, mmap, os, sys
+MAP_FIXED, HALF = 0x10, 16 << 20
+file, source = os.open(sys.argv[1], os.O_WRONLY | os.O_DIRECT), os.open(sys.argv[2], os.O_RDONLY)
+data = mmap.mmap(-1, 2 * HALF)
+data.write(b"x" * HALF)
+middle = ctypes.c_void_p(ctypes.addressof(ctypes.c_char.from_buffer(data, HALF)))
+flags = mmap.MAP_SHARED | MAP_FIXED
+assert ctypes.CDLL(None).mmap(middle, ctypes.c_size_t(HALF), mmap.PROT_READ, flags, source, ctypes.c_long(0)) != -1
+input("\\n")
+os.pwrite(file, data, 0)
 """
 
 # After a line of input, dirties the third page and writes all four. Only the first write asks for the capabilities.
@@ -113,26 +116,35 @@ class Calls(unittest.TestCase):
         return process
 
     def test_killed_between_the_parts_of_a_direct_write(self):
-        path = os.path.join(self.root, "file")
-        for _ in range(20):
-            write(path, b"")
-            # An open file keeps its i_size in the kernel.
-            with open(path, "ab", buffering=0) as appender:
-                writer = self.start(sys.executable, "-c", GROW_DIRECTLY, path)
-                while os.stat(os.path.join(self.other, "file")).st_blocks * 512 < MIB:
-                    self.assertIsNone(writer.poll())
-                run(tool("corral"), "freeze", self.root)
+        path, elsewhere = os.path.join(self.root, "file"), os.path.join(self.other, "file")
+        # While this volume's server is stopped, the write waits in a page fault after its first half.
+        brake = support.Volume()
+        self.addCleanup(brake.remove)
+        brake.mount()
+        source, server = os.path.join(brake.root, "source"), brake.server()
+        run("truncate", "--size", "16M", source)
+        # An open file keeps its i_size in the kernel.
+        with open(path, "ab", buffering=0) as appender:
+            with self.start(sys.executable, "-c", GROW_DIRECTLY, path, source, stdin=subprocess.PIPE,
+                            stdout=subprocess.PIPE, bufsize=0) as writer:
+                writer.stdout.readline()
+                os.kill(server, signal.SIGSTOP)
+                try:
+                    writer.stdin.write(b"\n")
+                    wait_until(lambda: os.stat(elsewhere).st_blocks * 512 >= 2 * MIB, "the first parts are written")
+                    run(tool("corral"), "freeze", self.root)
+                finally:
+                    os.kill(server, signal.SIGCONT)
+                wait_until(lambda: waiting_on(self.root), "the other parts wait")
                 writer.kill()
                 writer.wait(timeout=30)
-                run(tool("corral"), "thaw", self.root)
-                appender.write(b"end")
-            # The reply corrects i_size, which would hide the rest of the file on a single-node mount.
-            os.chmod(path, 0o600)
-            contents = read(os.path.join(self.other, "file"))
-            self.assertEqual(contents.find(b"end"), len(contents) - 3)
-            if 3 < len(contents) < 200 * MIB:
-                return
-        self.fail("no freeze has begun within a write")
+            run(tool("corral"), "thaw", self.root)
+            appender.write(b"end")
+        # The reply corrects i_size, which would hide the rest of the file on a single-node mount.
+        os.chmod(path, 0o600)
+        contents = read(elsewhere)
+        self.assertEqual(contents.find(b"end"), len(contents) - 3)
+        self.assertTrue(MIB <= len(contents) - 3 <= 16 * MIB, len(contents))
 
     def test_a_write_outlives_the_close_and_the_exit(self):
         self.exit_during_a_write("open")
