@@ -40,6 +40,10 @@ struct Context {
     latest = summary;
     if (on_event) on_event(summary);
   }
+  /// Tells a writer that it need not ask for that snapshot, and why the snapshot has ended if this node knows.
+  void send_over(Member to, std::uint64_t id) const {
+    send(to, {.type = Message::Type::over, .id = id, .summary = latest && latest->id == id ? *latest : Summary()});
+  }
 };
 
 }  // namespace corral::snapshot

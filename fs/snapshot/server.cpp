@@ -22,6 +22,7 @@ constexpr std::uint64_t kChunksSavedAhead = 7;
 /// In a region with so many saved chunks, random writes will probably reach the neighbours too.
 constexpr std::size_t kChunksOfBusyRegion = 8;
 constexpr std::uint64_t kNeighbourhoodChunks = 8;
+constexpr unsigned kMostGuesses = 8;
 
 bool is_valid_request(const Message& request) {
   const auto overflows = [](ByteRange range) { return range.length == 0 || (range.offset | range.length) >> 62 != 0; };
@@ -62,10 +63,6 @@ Result<> Server::check_not_ended() const {
 Task<Result<>> Server::prepare() {
   CO_TRY_VOID(check_not_ended());
   if (!context_.cluster) co_return Result<>{};
-  co_return co_await prepare_cluster();
-}
-
-Task<Result<>> Server::prepare_cluster() {
   CO_TRY_VOID(co_await wait_for_quiet_cluster());
   context_.cluster->announce(true);
   const Time announced = context_.executor.now();
@@ -272,7 +269,7 @@ void Server::received(Member from, Message message) {
   } else if (message.type == Message::Type::abandon) {
     if (message.id == options_.id || message.id == 0)
       finish(EndCause::no_reply, std::move(message.summary.reason), from == context_.self);
-    context_.send(from, {.type = Message::Type::over, .id = message.id});
+    context_.send_over(from, message.id);
   } else if (is_valid_request(message)) {
     work_.spawn(serve(from, std::move(message)));
   }
@@ -281,38 +278,43 @@ void Server::received(Member from, Message message) {
 Task<void> Server::serve(Member from, Message request) {
   while (phase_ == Phase::cutting)
     co_await changed_.wait();
-  if (has_ended() && request.id == options_.id)
-    co_return context_.send(from, message_with_summary(Message::Type::over));
   // Before the cut the sender may write freely, because its slot is there, and cut() will ask it to follow.
-  if (phase_ != Phase::running) co_return context_.send(from, {.type = Message::Type::over, .id = request.id});
+  if (phase_ != Phase::running) co_return context_.send_over(from, request.id);
   if (request.id != options_.id) co_return context_.send(from, message_with_summary(Message::Type::follow));
   Message reply{.type = Message::Type::released, .id = request.id, .request = request.request};
   if (request.type == Message::Type::exclude) {
     for (const ByteRange& range : request.ranges)
       old_->exclude(range);
-  } else if (const Result<ChunkSet> released = co_await save(widen(request.ranges.front()))) {
+  } else if (const Result<ChunkSet> released = co_await save(extend_sequence(request.ranges.front()))) {
     reply.released = *released;
   } else {
     store_failed(released.error());
-    reply.type = Message::Type::over;
+    co_return context_.send_over(from, request.id);
   }
   context_.send(from, reply);
+  if (request.type == Message::Type::save) co_await save_neighbours(request.ranges.front().first_chunk());
 }
 
-/// Each request costs its writer two more round trips, so the server saves what is likely to be requested next. The
-/// guess for random writes may waste space, and therefore stops at a quarter of the store.
-ByteRange Server::widen(ByteRange range) {
-  std::uint64_t first = range.first_chunk();
+/// Each request costs its writer two more round trips, so the server saves what is likely to be requested next.
+ByteRange Server::extend_sequence(ByteRange range) {
+  const std::uint64_t first = range.first_chunk();
   std::uint64_t end = range.end_chunk();
-  if (std::ranges::contains(recent_ends_, first)) {
-    end = std::min(end + kChunksSavedAhead, end_of_region(first));
-  } else if (old_->count_in(region_of(first)) >= kChunksOfBusyRegion &&
-             old_->stored_bytes() < options_.limit_bytes / 4) {
-    first -= first % kNeighbourhoodChunks;
-    end = (end + kNeighbourhoodChunks - 1) / kNeighbourhoodChunks * kNeighbourhoodChunks;
-  }
+  if (std::ranges::contains(recent_ends_, first)) end = std::min(end + kChunksSavedAhead, end_of_region(first));
   recent_ends_[saves_++ % recent_ends_.size()] = end;
   return {first * kChunkBytes, (end - first) * kChunkBytes};
+}
+
+/// The same for random writes, but no writer waits for it. This guess may waste space, and therefore stops at a quarter
+/// of the store.
+Task<void> Server::save_neighbours(std::uint64_t chunk) {
+  if (guesses_ == kMostGuesses || old_->count_in(region_of(chunk)) < kChunksOfBusyRegion ||
+      old_->stored_bytes() >= options_.limit_bytes / 4)
+    co_return;
+  ++guesses_;
+  const Result<ChunkSet> saved =
+      co_await save({(chunk - chunk % kNeighbourhoodChunks) * kChunkBytes, kNeighbourhoodChunks * kChunkBytes});
+  --guesses_;
+  if (!saved) store_failed(saved.error());
 }
 
 /// Returns all chunks of the region that may be overwritten.

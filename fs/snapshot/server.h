@@ -65,7 +65,6 @@ class Server {
   using Slots = std::vector<cluster::FoundSlot>;
 
   Result<> check_not_ended() const;
-  Task<Result<>> prepare_cluster();
   Task<Result<>> wait_for_quiet_cluster();
   Task<Result<Slots>> read_slots();
   Result<> check_slots(const Slots& slots) const;
@@ -75,7 +74,8 @@ class Server {
   void tell_members(const Message& message);
   Task<void> watch();
   Task<void> serve(Member from, Message request);
-  ByteRange widen(ByteRange range);
+  ByteRange extend_sequence(ByteRange range);
+  Task<void> save_neighbours(std::uint64_t chunk);
   Task<Result<ChunkSet>> save(ByteRange range);
   Task<Result<ChunkSet>> free_in(std::uint64_t region);
   void store_failed(const Error& error);
@@ -91,6 +91,7 @@ class Server {
   bool is_index_read_ = false;
   std::array<std::uint64_t, 32> recent_ends_{};  ///< the chunks that would continue the latest requests
   std::uint64_t saves_ = 0;
+  unsigned guesses_ = 0;  ///< calls of save_neighbours() that are reading
   Signal changed_;
   Scope work_;
 };

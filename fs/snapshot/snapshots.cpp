@@ -95,9 +95,7 @@ void Snapshots::connected(Member peer) {
 void Snapshots::deliver(Member from, Message message) {
   if (message.is_for_server()) {
     if (server_ != nullptr) return server_->received(from, std::move(message));
-    const bool is_remembered = context_.latest && context_.latest->id == message.id;
-    return send(
-        from, {.type = Message::Type::over, .id = message.id, .summary = is_remembered ? *context_.latest : Summary()});
+    return context_.send_over(from, message.id);
   }
   Follower* follower = gate_.follower_of(from);
   const bool is_followed = follower != nullptr && follower->id() == message.id;
@@ -114,10 +112,9 @@ void Snapshots::deliver(Member from, Message message) {
   } else {
     if (is_followed || (follower != nullptr && follower->id() == 0 && message.summary.id != 0)) follower->stop();
     if (message.summary.id != 0 && message.summary.cause != EndCause::not_taken) note(message.summary);
-    if (context_.latest && context_.latest->id == message.id && context_.latest->cause == EndCause::none) {
-      context_.latest->cause = EndCause::finished;
-      context_.latest->reason = "its node no longer has it";
-    }
+    // Its server has forgotten why it ended, as after an upgrade. Status then shows no snapshot, rather than a guess.
+    if (context_.latest && context_.latest->id == message.id && context_.latest->cause == EndCause::none)
+      context_.latest.reset();
   }
 }
 

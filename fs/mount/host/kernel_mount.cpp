@@ -25,6 +25,7 @@
 #include "fs/fuse/kernel/new_mount_api.h"
 #include "fs/mount/host/dead_mount.h"
 #include "fs/mount/host/device_alias.h"
+#include "fs/mount/host/fuse_mount_settings.h"
 
 namespace corral {
 
@@ -131,8 +132,7 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
   }
   const std::optional<MountEntry> dead = dead_mount_on(request_.directory);
   replaces_dead_mount_ = dead.has_value();
-  std::string options =
-      fmt::format("fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other", fuse_device);
+  std::string options = fuse_mount_options(fuse_device);
   if (!request_.security_options.empty()) options += "," + request_.security_options;
   std::string block_options = fmt::format("{},blksize={}", options, request_.block_size);
 
@@ -254,8 +254,7 @@ void KernelMount::tune_page_cache() const {
     const FileDescriptor setting(open((backing_device_info_ + name).c_str(), O_WRONLY | O_CLOEXEC));
     if (setting) std::ignore = write(setting.get(), value.data(), value.size());
   };
-  // The readahead of a sequential reader, in requests of kMaxFuseTransferBytes.
-  set("/read_ahead_kb", "4096");
+  set("/read_ahead_kb", kReadAheadKibibytes);
   // FUSE gets 1% of the host's dirty limit (fuse_bdi_init()), so each pass over a larger mapping would write it again.
   // Half of the limit is below the point where other filesystems' writers are throttled (dirty_freerun_ceiling()).
   set("/max_ratio", "50");

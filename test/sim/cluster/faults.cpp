@@ -49,6 +49,9 @@ void Faults::strike(FaultKind kind) {
     case FaultKind::pause:
       host->set_paused(true);
       return scope_.spawn(resume_later(*host, draw(10ms, 20s)));
+    case FaultKind::brief_pause:
+      host->set_paused(true);
+      return scope_.spawn(resume_later(*host, draw(2500ms, 3500ms)));
     case FaultKind::split:
     case FaultKind::one_way:
       return split(kind == FaultKind::one_way);

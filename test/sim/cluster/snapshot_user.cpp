@@ -101,7 +101,7 @@ class SnapshotUser {
     co_await readers.join();
     for (const std::vector<ByteRange>* ranges : {&layout->others, &layout->journals})
       for (const ByteRange& range : *ranges)
-        if (!server_->has_ended() && has_changed(range)) co_await compare(range);
+        if (!server_->has_ended() && has_changed(range)) co_await compare({&range, 1});
     if (!server_->has_ended()) ++simulation_.report.snapshots_compared;
   }
 
@@ -109,10 +109,20 @@ class SnapshotUser {
   Task<void> keep_reading(const std::vector<ByteRange>& ranges, Time end) {
     while (host_.working() && !server_->has_ended() && executor_.now() < end) {
       // Most reads come while the snapshot is young, when chunks are saved for the first time.
-      co_await compare(ranges[random_.below(ranges.size())]);
+      co_await compare(draw_neighbours(ranges));
       if (++reads_ > 600) co_await executor_.sleep_for(random_.below(100) * 1ms);
       if (is_store_weak_ && random_.chance(1, 1000)) store_->write_error = EIO;
     }
+  }
+
+  /// They lie in up to four consecutive chunks, of which some may be saved and others not.
+  std::span<const ByteRange> draw_neighbours(std::span<const ByteRange> ranges) {
+    ranges = ranges.subspan(random_.below(ranges.size()));
+    const std::uint64_t end = ranges.front().first_chunk() + random_.between(1, 4);
+    const auto last = std::ranges::adjacent_find(ranges, [end](ByteRange one, ByteRange next) {
+      return next.first_chunk() > one.end_chunk() || next.first_chunk() >= end;
+    });
+    return last == ranges.end() ? ranges : std::span(ranges.begin(), last + 1);
   }
 
   static std::vector<std::byte> bytes_in(const DiskImage& image, ByteRange range) {
@@ -124,16 +134,21 @@ class SnapshotUser {
     return bytes_in(cut_, range) != bytes_in(simulation_.disk.contents(), range);
   }
 
-  Task<void> compare(ByteRange range) {
+  Task<void> compare(std::span<const ByteRange> ranges) {
     // See DiskWatch::expects_snapshots.
-    AlignedBuffer chunk(kChunkBytes, false);
-    const Result<> read = co_await server_->read(range.first_chunk() * kChunkBytes, chunk.span());
+    const std::uint64_t begin = ranges.front().first_chunk() * kChunkBytes;
+    AlignedBuffer chunks(ranges.back().end_chunk() * kChunkBytes - begin, false);
+    const Result<> read = co_await server_->read(begin, chunks.span());
     if (!read && read.error().message().contains("was free space"))
       co_return simulation_.fail_run("a snapshot takes a used block for free: " + read.error().describe());
     if (!read) co_return expect_excuse(read.error());
-    if (!std::ranges::equal(chunk.span().subspan(range.offset % kChunkBytes, range.length), bytes_in(cut_, range)))
-      simulation_.fail_run(fmt::format("the snapshot of node {} returns {} bytes at {} that differ from its cut",
-                                       host_.name(), range.length, range.offset));
+    for (const ByteRange& range : ranges) {
+      if (std::ranges::equal(chunks.span().subspan(range.offset - begin, range.length), bytes_in(cut_, range)))
+        continue;
+      co_return simulation_.fail_run(
+          fmt::format("the snapshot of node {} returns {} bytes at {} that differ from its cut", host_.name(),
+                      range.length, range.offset));
+    }
   }
 
   void expect_excuse(const Error& error) {

@@ -18,7 +18,7 @@ std::string_view name_of(FaultKind kind) {
   static constexpr std::array<std::string_view, kFaultKinds> kNames = {
       "kill",       "power-off",    "pause",         "split",       "one-way",      "broken-connection", "slow-link",
       "stuck-path", "lingering",    "failing-path",  "read-errors", "write-errors", "lost-keys",         "rack-power",
-      "leave",      "stalled-disk", "small-packets", "cut-off",     "array-outage"};
+      "leave",      "stalled-disk", "small-packets", "cut-off",     "array-outage", "brief-pause"};
   return kNames[static_cast<std::size_t>(kind)];
 }
 
@@ -36,6 +36,7 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
   if (scenario == "disk")
     return {stuck_path, lingering_commands, failing_path, read_errors, write_errors, lost_registrations};
   if (scenario == "stall") return {stalled_disk};
+  if (scenario == "hesitation") return {brief_pause};
   if (scenario == "outage") return {array_outage};
   if (scenario == "killed") return {kill, power_off, pause, split};
   if (scenario == "copies") return {kill, power_off, pause, split, leave};
@@ -58,19 +59,20 @@ std::vector<FaultKind> faults_of(std::string_view scenario) {
   std::erase(all, small_packets);
   // What it is made of comes together here by chance.
   std::erase(all, cut_off);
+  std::erase(all, brief_pause);
   return all;
 }
 
 void draw_faults(Swarm& swarm, std::string_view scenario, Random& random) {
   if (scenario == "calm" || scenario == "mixed") return;
   if (scenario == "snapshots") {
-    constexpr std::string_view kKinds[] = {"calm",  "any",       "deaths", "network", "disk",
-                                           "power", "isolation", "stall",  "outage",  "small-packets"};
+    constexpr std::string_view kKinds[] = {"calm",      "any",   "deaths", "network",       "disk",       "power",
+                                           "isolation", "stall", "outage", "small-packets", "hesitation", "hesitation"};
     return draw_faults(swarm, kKinds[random.below(std::size(kKinds))], random);
   }
   // Only together do they leave a node that hears nothing and can ask no other.
   const bool all = scenario == "isolation" || scenario == "stall" || scenario == "outage" ||
-                   scenario == "small-packets" || scenario == "timeouts";
+                   scenario == "small-packets" || scenario == "timeouts" || scenario == "hesitation";
   const std::uint64_t share = all ? 3 : random.between(1, 3);
   for (const FaultKind kind : faults_of(scenario)) {
     if (random.chance(share, scenario == "any" ? 6 : 3)) swarm.faults.push_back(kind);

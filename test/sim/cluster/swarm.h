@@ -37,8 +37,9 @@ enum class FaultKind : std::uint8_t {
   small_packets,       ///< between two nodes only small packets arrive, for a while
   cut_off,             ///< a node loses the others, and the disk before it can see what they make of that
   array_outage,        ///< all commands of all hosts hang or fail, and the hosts' paths return far apart
+  brief_pause,         ///< for longer than writers wait for a snapshot's server, but less than the failure timeout
 };
-inline constexpr std::size_t kFaultKinds = 19;
+inline constexpr std::size_t kFaultKinds = 20;
 std::string_view name_of(FaultKind kind);
 
 enum class Deed : std::uint8_t {

@@ -9,6 +9,7 @@
 #include "base/counted.h"
 #include "base/process/companion_process.h"
 #include "base/process/descriptor_table.h"
+#include "base/process/process_start.h"
 #include "base/quoted.h"
 #include "fs/fsck/check.h"
 #include "tools/corral/commands.h"
@@ -42,11 +43,10 @@ struct SnapshotArguments {
   bool stays() const { return !check && program.empty(); }
 };
 
-/// Returns 0 or errno. It blocks until the view has served the chdir(2).
-int spawn_in(const std::string& directory, std::vector<std::string> words, pid_t& child) {
-  std::vector<char*> pointers(std::from_range,
-                              std::views::transform(words, [](std::string& one) { return one.data(); }));
-  pointers.push_back(nullptr);
+/// Returns 0 or errno. It blocks until the view has served the chdir(2). Unlike start_process(), it runs the program as
+/// a shell would: from PATH, with the caller's descriptors and ignored signals.
+int spawn_in(const std::string& directory, const std::vector<std::string>& words, pid_t& child) {
+  const std::vector<char*> pointers = pointers_to(words);
   posix_spawn_file_actions_t actions;
   posix_spawn_file_actions_init(&actions);
   posix_spawn_file_actions_addchdir_np(&actions, directory.c_str());

@@ -12,6 +12,7 @@
 #include "base/system_random.h"
 #include "fs/fuse/kernel/caller_groups.h"
 #include "fs/mount/host/dead_mount.h"
+#include "fs/mount/host/fuse_mount_settings.h"
 #include "fs/mount/host/remount_watch.h"
 #include "fs/mount/options/front_settings.h"
 #include "tools/corral/mounts.h"
@@ -49,7 +50,7 @@ Result<std::string> ViewMount::prepare_directory(const std::string& directory, c
     if (statvfs(place.c_str(), &unused) != 0 && is_disconnected(errno)) umount2(place.c_str(), MNT_DETACH);
   }
   std::string path = files::canonical(directory, error);
-  if (error) return fail(error.value(), "{}: {}; the view needs an empty directory", directory, error.message());
+  if (error) return fail(error.value(), "{}: {}; the view needs an existing directory", directory, error.message());
   if (corral::top_mount_on(path))
     return fail(EBUSY, "{} is a mount point already; unmount it, or choose another directory", directory);
   if (!files::is_directory(path, error)) return fail(ENOTDIR, "{}: not a directory", directory);
@@ -76,8 +77,7 @@ Task<Result<>> ViewMount::mount(Device& snapshot, bool has_acls, std::string liv
 
   FileDescriptor channel(open("/dev/fuse", O_RDWR | O_NONBLOCK | O_CLOEXEC));
   if (!channel) co_return fail(errno, "/dev/fuse: {}", std::strerror(errno));
-  const std::string options =
-      fmt::format("fd={},rootmode=40000,user_id=0,group_id=0,default_permissions,allow_other", channel.get());
+  const std::string options = fuse_mount_options(channel.get());
   if (::mount(live.c_str(), directory.c_str(), kViewType, flags_for_view(live), options.c_str()) != 0)
     co_return fail(errno, "mounting the view on {}: {}", directory, std::strerror(errno));
   number_ = corral::top_mount_on(directory).value_or(MountEntry()).device;
@@ -90,8 +90,9 @@ Task<Result<>> ViewMount::mount(Device& snapshot, bool has_acls, std::string liv
                             VolumeFacts::of(*filesystem_), settings, Logger(log_));
   CO_TRY_VOID(front_->connection().start());
   CO_TRY_VOID(co_await front_->connection().ready());
-  // As in KernelMount::tune_page_cache(). A failure only costs speed.
-  std::ofstream(fmt::format("/sys/class/bdi/{}:{}/read_ahead_kb", major(number_), minor(number_))) << 4096;
+  // A failure only costs speed.
+  std::ofstream(fmt::format("/sys/class/bdi/{}:{}/read_ahead_kb", major(number_), minor(number_)))
+      << kReadAheadKibibytes;
   co_return Result<>{};
 }
 
