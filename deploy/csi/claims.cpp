@@ -1,5 +1,6 @@
 #include "deploy/csi/claims.h"
 
+#include <algorithm>
 #include <array>
 #include <cstdio>
 #include <filesystem>
@@ -24,6 +25,24 @@ namespace {
 
 constexpr std::size_t kMostClaimNameBytes = 64;
 constexpr const char* kRecordFile = "claim.json";
+constexpr const char* kFailureFile = "failure";
+/// No claim's name has a dot, so claims and snapshots can share the locks and `unfinished`.
+constexpr std::string_view kSnapshotSuffix = ".snapshot";
+constexpr const char* kCapacityLock = "capacity.lock";
+
+bool is_snapshot(std::string_view name) {
+  return name.ends_with(kSnapshotSuffix);
+}
+
+/// The path of a claim or snapshot in `kubernetes`.
+std::string place_of(const std::string& name) {
+  return (is_snapshot(name) ? "snapshots/" : "claims/") + name;
+}
+
+/// A snapshot cannot grow, so only what it holds counts against the volume's capacity.
+std::int64_t committed_to(const std::string& name, const ClaimRecord& record) {
+  return is_snapshot(name) ? record.used_bytes : record.capacity_bytes;
+}
 
 /// A hash starts with an underscore, so it never equals a plain name.
 bool is_claim_name(std::string_view name) {
@@ -43,7 +62,10 @@ Result<> write_record(const FileDescriptor& claim, const ClaimRecord& record) {
                               {"name", record.name},
                               {"namespace", record.name_space},
                               {"access_modes", record.access_modes},
-                              {"mount_options", record.mount_options}};
+                              {"mount_options", record.mount_options},
+                              {"overcommit", record.overcommit},
+                              {"used_bytes", record.used_bytes},
+                              {"taken_at", record.taken_at}};
   return replace_file(claim, kRecordFile, fields.dump() + "\n", 0600);
 }
 
@@ -59,9 +81,12 @@ Result<ClaimRecord> read_record(const FileDescriptor& claim, const std::string& 
                        fields.value("name", ""),
                        fields.value("namespace", ""),
                        fields.value("access_modes", std::vector<std::string>()),
-                       fields.value("mount_options", std::vector<std::string>())};
+                       fields.value("mount_options", std::vector<std::string>()),
+                       fields.value("overcommit", 0.0),
+                       fields.value("used_bytes", std::int64_t{0}),
+                       fields.value("taken_at", std::int64_t{0})};
   } catch (const nlohmann::json::exception& error) {
-    return fail(EINVAL, "kubernetes/claims/{}/{} is damaged: {}", name, kRecordFile, error.what());
+    return fail(EINVAL, "kubernetes/{}/{} is damaged: {}", place_of(name), kRecordFile, error.what());
   }
 }
 
@@ -78,6 +103,18 @@ std::string data_path(const std::string& name) {
 
 ClaimId ClaimId::for_request(std::string volume, const std::string& requested) {
   return {std::move(volume), file_name_for(requested)};
+}
+
+ClaimId ClaimId::for_snapshot(std::string volume, const std::string& requested) {
+  return {std::move(volume), file_name_for(requested).append(kSnapshotSuffix)};
+}
+
+std::optional<ClaimId> ClaimId::parse_snapshot(const std::string& text) {
+  if (!is_snapshot(text)) return std::nullopt;
+  std::optional<ClaimId> id = parse(text.substr(0, text.size() - kSnapshotSuffix.size()));
+  if (!id || id->is_static()) return std::nullopt;
+  id->name += kSnapshotSuffix;
+  return id;
 }
 
 std::optional<ClaimId> ClaimId::parse(const std::string& text) {
@@ -124,24 +161,24 @@ Result<FileDescriptor> Claims::open_owner(const std::string& name, int flags) co
   return open_below(top_, "static/" + file_name_for(name), flags, mode);
 }
 
-Result<ClaimLock> Claims::take_lock(const std::string& name, short type) const {
+Result<ClaimLock> Claims::take_lock(const std::string& name, short type, int command) const {
   // Every change takes this lock, so none reaches a directory that the driver has not made.
   if (name.starts_with('/'))
-    return refuse(Status::invalid_argument, "{} is a static volume, which the driver does not delete, resize or clone",
+    return refuse(Status::invalid_argument, "{} is a static volume, which the driver does not delete, resize or copy",
                   name);
   TRY(FileDescriptor file, open_lock_file());
   const struct flock byte = lock_on_bytes(type, fnv1a(name) >> 2);
-  if (fcntl(file.get(), F_OFD_SETLK, &byte) == 0) return ClaimLock(std::move(file));
+  if (fcntl(file.get(), command, &byte) == 0) return ClaimLock(std::move(file));
   if (errno != EAGAIN && errno != EACCES) return fail_errno("locking the claim {}", name);
-  return refuse(Status::aborted, "another operation on the claim {} is still running", name);
+  return refuse(Status::aborted, "another operation on {} is still running", name);
 }
 
 Result<ClaimLock> Claims::lock(const std::string& name) const {
-  return take_lock(name, F_WRLCK);
+  return take_lock(name, F_WRLCK, F_OFD_SETLK);
 }
 
 Result<ClaimLock> Claims::lock_shared(const std::string& name) const {
-  return take_lock(name, F_RDLCK);
+  return take_lock(name, F_RDLCK, F_OFD_SETLK);
 }
 
 Result<FileDescriptor> Claims::open_records(const std::string& name) const {
@@ -149,9 +186,10 @@ Result<FileDescriptor> Claims::open_records(const std::string& name) const {
 }
 
 Result<FileDescriptor> Claims::open_claim(const std::string& name) const {
-  Result<FileDescriptor> claim = open_directory(claims_, name);
+  Result<FileDescriptor> claim = open_directory(top_, place_of(name));
   if (claim || !is_gone(claim.error())) return claim;
-  return refuse(Status::not_found, "volume {} has no claim {}", volume_->settings().name, name);
+  return refuse(Status::not_found, "volume {} has no {} {}", volume_->settings().name,
+                is_snapshot(name) ? "snapshot" : "claim", name);
 }
 
 Result<ClaimRecord> Claims::record(const std::string& name) const {
@@ -170,11 +208,24 @@ Result<FileDescriptor> Claims::open_data(const std::string& name) const {
   return open_directory(claim, "data");
 }
 
-Result<CloneSource> Claims::open_source(const std::string& name) const {
-  TRY(ClaimLock shared, lock_shared(name));
-  TRY(FileDescriptor claim, open_claim(name));
-  TRY(ClaimRecord found, read_record(claim, name));
-  return CloneSource{std::move(shared), std::move(claim), std::move(found)};
+Result<CloneSource> Claims::open_source(const ClaimLock& /*lock*/, const std::string& name) const {
+  CloneSource source;
+  TRY(source.directory, open_claim(name));
+  TRY(source.record, read_record(source.directory, name));
+  const Result<FileDescriptor> data = open_directory(source.directory, "data");
+  if (!data && is_snapshot(name) && is_gone(data.error()))
+    return refuse(Status::failed_precondition, "the snapshot {} has failed, and holds no data; use another", name);
+  if (!data) return std::unexpected(data.error());
+  struct statvfs usage{};
+  if (fstatvfs(data->get(), &usage) != 0) return fail_errno("statfs of {}", name);
+  source.used_bytes = static_cast<std::int64_t>((usage.f_blocks - usage.f_bfree) * usage.f_frsize);
+  return source;
+}
+
+Result<> CloneSource::switch_to_view(VolumeViews& views, const std::string& name) {
+  TRY(view, views.take());
+  TRY(directory, open_directory(view->root, "kubernetes/" + place_of(name)));
+  return {};
 }
 
 Result<> Claims::set_limit(const ClaimLock& lock, const std::string& claim, std::int64_t bytes) const {
@@ -184,34 +235,118 @@ Result<> Claims::set_limit(const ClaimLock& lock, const std::string& claim, std:
                    .inherited = lock.descriptor()});
 }
 
+/// `unfinished` comes first, so a claim that is completed meanwhile is found at least once.
+Result<std::int64_t> Claims::uncommitted_bytes(double overcommit, const std::string& except) const {
+  std::map<std::string, std::int64_t> sizes;
+  for (const std::string directory : {"unfinished", "claims", "snapshots"}) {
+    TRY(const std::set<std::string> names, names_in(top_, directory));
+    for (const std::string& name : names) {
+      const Result<ClaimRecord> found =
+          open_directory(top_, fmt::format("{}/{}", directory, name)).and_then([&name](const FileDescriptor& claim) {
+            return read_record(claim, name);
+          });
+      if (!found && !is_gone(found.error())) return std::unexpected(found.error());
+      if (found && name != except) sizes[name] = committed_to(name, *found);
+    }
+  }
+  TRY(const Space all, space());
+  auto left = static_cast<std::int64_t>(std::min(overcommit * static_cast<double>(all.total_bytes), 0x1p62));
+  for (const auto& [name, bytes] : sizes)
+    left -= bytes;
+  return left;
+}
+
+Result<ClaimLock> Claims::admit(const std::string& name, const ClaimRecord& record) const {
+  if (record.overcommit == 0) return ClaimLock(FileDescriptor());
+  TRY(ClaimLock alone, take_lock(kCapacityLock, F_WRLCK, F_OFD_SETLKW));
+  TRY(const std::int64_t left, uncommitted_bytes(record.overcommit, name));
+  const std::int64_t wanted = committed_to(name, record);
+  if (wanted <= left) return alone;
+  return refuse(Status::resource_exhausted,
+                "{} needs {} MiB, but the storage class's overcommit of {} leaves {} MiB on volume {}; delete claims "
+                "or snapshots, or run corral grow",
+                name, wanted >> 20, record.overcommit, std::max<std::int64_t>(left, 0) >> 20, volume_->settings().name);
+}
+
+Result<> Claims::reserve(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
+                         const CloneSource* source) const {
+  TRY_VOID(remove_tree(unfinished_, name));
+  // A copy that fills the volume would give ENOSPC to the pods of all claims.
+  if (source != nullptr) {
+    TRY(const Space all, space());
+    if (source->used_bytes > all.free_bytes)
+      return refuse(Status::resource_exhausted,
+                    "a copy of {} needs {} MiB, but volume {} has {} MiB free; delete files, or run corral grow",
+                    record.source, source->used_bytes >> 20, volume_->settings().name, all.free_bytes >> 20);
+  }
+  TRY(const ClaimLock admitted, admit(name, record));
+  Result<> reserved = make_directory(unfinished_, name).and_then([&record](const FileDescriptor& claim) {
+    return write_record(claim, record);
+  });
+  if (!reserved) discard(lock, name);
+  return reserved;
+}
+
+void Claims::discard(const ClaimLock& /*lock*/, const std::string& name) const {
+  std::ignore = remove_tree(unfinished_, name);
+}
+
+/// The fsync after the rename also makes the copy durable: a journal commits its transactions in order, each after its
+/// file data.
 Result<> Claims::build(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
                        const CloneSource* source) const {
-  TRY(const FileDescriptor claim, make_directory(unfinished_, name));
+  TRY(const FileDescriptor claim, open_directory(unfinished_, name));
   TRY(const FileDescriptor data, make_directory(claim, "data"));
   // Pods run as any user. The claim's directory keeps the host's users out.
   if (fchmod(data.get(), 0777) != 0) return fail_errno("chmod");
   if (source != nullptr) {
-    // A full source has overshot its limit, and must still fit. The limit also ends the copy of a source that grows.
+    // A full source has overshot its limit, and must still fit.
     TRY_VOID(set_limit(lock, "unfinished/" + name, record.capacity_bytes + source->record.capacity_bytes));
     if (const Result<> copied = copy_tree(source->directory, claim, "data"); !copied)
-      return std::unexpected(copied.error().within("cloning " + record.source));
+      return std::unexpected(copied.error().within("copying " + record.source));
   }
   TRY_VOID(set_limit(lock, "unfinished/" + name, record.capacity_bytes));
-  // This fsync also makes the copy durable: a journal commits its transactions in order, each after its file data.
-  return write_record(claim, record);
+  if (is_snapshot(name)) {
+    TRY(const FileDescriptor snapshot, open_claim(name));
+    return move_durably(claim, "data", snapshot, "data");
+  }
+  return move_durably(unfinished_, name, claims_, name);
 }
 
-Result<> Claims::create(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
-                        const CloneSource* source) const {
-  TRY_VOID(remove_tree(unfinished_, name));
-  if (Result<> built = build(lock, name, record, source); !built) {
-    // If this fails too, collect_garbage() tries again.
-    [[maybe_unused]] const Result<> removed = remove_tree(unfinished_, name);
-    return built;
-  }
-  if (renameat(unfinished_.get(), name.c_str(), claims_.get(), name.c_str()) != 0)
-    return fail_errno("completing the claim {}", name);
-  return make_durable();
+Result<> Claims::complete(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
+                          const CloneSource* source) const {
+  Result<> built = build(lock, name, record, source);
+  discard(lock, name);
+  return built;
+}
+
+Result<> Claims::record_cut(const ClaimLock& /*lock*/, const std::string& name, const ClaimRecord& record) const {
+  TRY(const FileDescriptor snapshots, make_directory(top_, "snapshots"));
+  TRY(const FileDescriptor reserved, open_directory(unfinished_, name));
+  TRY(const FileDescriptor cut, make_directory(reserved, "cut"));
+  TRY_VOID(write_record(cut, record));
+  return move_durably(reserved, "cut", snapshots, name);
+}
+
+void Claims::record_failure(const ClaimLock& /*lock*/, const std::string& name, const Error& reason) const {
+  if (const Result<FileDescriptor> snapshot = open_claim(name))
+    std::ignore = replace_file(*snapshot, kFailureFile, reason.describe(), 0600);
+}
+
+Result<StoredSnapshot> Claims::snapshot(const std::string& name) const {
+  TRY(const FileDescriptor directory, open_claim(name));
+  Result<ClaimRecord> found = read_record(directory, name);
+  if (!found && is_gone(found.error())) return refuse(Status::not_found, "the snapshot {} has been deleted", name);
+  if (!found) return std::unexpected(found.error());
+  const Result<FileDescriptor> data = open_directory(directory, "data");
+  if (!data && !is_gone(data.error())) return std::unexpected(data.error());
+  TRY_VOID(sync_file(directory));
+  return StoredSnapshot{*std::move(found), data.has_value(),
+                        open_below(directory, kFailureFile, O_RDONLY).and_then(read_all).value_or("")};
+}
+
+Result<std::set<std::string>> Claims::snapshot_names() const {
+  return names_in(top_, "snapshots");
 }
 
 Result<> Claims::make_durable() const {
@@ -221,14 +356,16 @@ Result<> Claims::make_durable() const {
 /// The limit comes first, so the record never promises more than the quota allows.
 Result<> Claims::resize(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const {
   TRY(const FileDescriptor claim, open_claim(name));
+  TRY(const ClaimRecord old, read_record(claim, name));
+  TRY(const ClaimLock admitted, admit(name, record.capacity_bytes > old.capacity_bytes ? record : ClaimRecord()));
   TRY_VOID(set_limit(lock, "claims/" + name, record.capacity_bytes));
   return write_record(claim, record);
 }
 
 Result<> Claims::remove(const ClaimLock&, const std::string& name) const {
   TRY_VOID(remove_tree(unfinished_, name));
-  if (renameat(claims_.get(), name.c_str(), unfinished_.get(), name.c_str()) != 0 && errno != ENOENT)
-    return fail_errno("deleting the claim {}", name);
+  if (renameat(top_.get(), place_of(name).c_str(), unfinished_.get(), name.c_str()) != 0 && errno != ENOENT)
+    return fail_errno("deleting {}", name);
   TRY_VOID(remove_tree(unfinished_, name));
   return sync_file(unfinished_);
 }

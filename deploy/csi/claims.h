@@ -5,7 +5,8 @@
 ///     kubernetes/claims/NAME/owner        the last node that has had the claim to itself (ownership.h)
 ///     kubernetes/claims/NAME/user.NODE    that node has published the claim (claim_users.h)
 ///     kubernetes/static/HASH[.user.NODE]  the same for a static volume, which is any directory outside `kubernetes`
-///     kubernetes/unfinished/NAME          a claim that is being created or deleted
+///     kubernetes/snapshots/NAME.snapshot  claim.json from the cut on, and data when the copy is complete
+///     kubernetes/unfinished/NAME          a claim or snapshot that is being created or deleted
 ///     kubernetes/lock                     a byte of this file is locked for each claim that is being changed or owned
 ///
 /// One rename between the two directories creates or deletes a claim, so a claim is never seen incomplete. Whatever is
@@ -14,23 +15,28 @@
 #pragma once
 
 #include <cstdint>
+#include <memory>
 #include <optional>
+#include <set>
 #include <string>
 #include <vector>
 
 #include "deploy/csi/shared_volume.h"
+#include "deploy/csi/volume_views.h"
 
 namespace corral::csi {
 
-/// The CSI volume ID, "VOLUME/NAME", or "VOLUME:/PATH" for a static volume.
+/// The CSI volume ID, "VOLUME/NAME", or "VOLUME:/PATH" for a static volume. A snapshot has "VOLUME/NAME.snapshot".
 struct ClaimId {
   std::string volume;
   std::string name;  ///< safe as a file name, or "/PATH"
 
   /// `requested` is any text. Unless it is plain, the name is its hash.
   static ClaimId for_request(std::string volume, const std::string& requested);
-  /// None for a text that has neither form.
+  static ClaimId for_snapshot(std::string volume, const std::string& requested);
+  /// None for a text that has neither form of a claim's ID.
   static std::optional<ClaimId> parse(const std::string& text);
+  static std::optional<ClaimId> parse_snapshot(const std::string& text);
   bool is_static() const { return name.starts_with('/'); }
   std::string text() const { return volume + (is_static() ? ":" : "/") + name; }
 };
@@ -42,12 +48,23 @@ std::string data_path(const std::string& name);
 
 struct ClaimRecord {
   std::int64_t capacity_bytes = 0;
-  std::string source;  ///< the ID of the cloned claim, or empty
-  // The rest is in the words of Kubernetes. Release 0.2.0 did not record it.
+  std::string source;  ///< the ID of the claim or snapshot that was copied, or empty
+  // These four are in the words of Kubernetes. Release 0.2.0 did not record them.
   std::string name{};
   std::string name_space{};
   std::vector<std::string> access_modes{};
   std::vector<std::string> mount_options{};
+  /// The storage class's limit for the sum of all sizes, as a multiple of the volume's size. 0 stands for no limit.
+  double overcommit = 0;
+  // Only a snapshot has these.
+  std::int64_t used_bytes = 0;
+  std::int64_t taken_at = 0;  ///< in seconds since 1970
+};
+
+struct StoredSnapshot {
+  ClaimRecord record;
+  bool is_complete = false;
+  std::string failure{};  ///< why its copy has failed, if that could be recorded
 };
 
 /// `claim` is the directory kubernetes/claims/NAME.
@@ -65,11 +82,15 @@ class ClaimLock {
   FileDescriptor file_;
 };
 
-/// Holds a shared lock, so the claim cannot be deleted meanwhile.
+/// A claim or a snapshot that is about to be copied.
 struct CloneSource {
-  ClaimLock lock;
-  FileDescriptor directory;
-  ClaimRecord record;
+  std::shared_ptr<const VolumeView> view{};
+  FileDescriptor directory{};
+  ClaimRecord record{};
+  std::int64_t used_bytes = 0;
+
+  /// Pods may be writing to a claim, so it is copied from a view. The caller holds a lock of the claim.
+  Result<> switch_to_view(VolumeViews& views, const std::string& name);
 };
 
 /// An object serves one request. A method fails with NOT_FOUND if it needs a claim that does not exist.
@@ -85,17 +106,32 @@ class Claims {
 
   Result<ClaimRecord> record(const std::string& name) const;
   Result<FileDescriptor> open_data(const std::string& name) const;
-  Result<CloneSource> open_source(const std::string& name) const;
+  Result<CloneSource> open_source(const ClaimLock& lock, const std::string& name) const;
   Result<FileDescriptor> open_owner(const std::string& name, int flags) const;
   Result<FileDescriptor> open_lock_file() const;
   /// The directory with the files of the claim's owner and users.
   Result<FileDescriptor> open_records(const std::string& name) const;
 
-  /// The claim must not exist. These three changes are durable when they return, and can be repeated after a failure.
-  Result<> create(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
-                  const CloneSource* source) const;
+  /// The first step in creating a claim or snapshot, which must not exist. It counts against the volume's capacity from
+  /// now on. Fails with RESOURCE_EXHAUSTED if it would exceed ClaimRecord::overcommit, or if the copy would not fit.
+  Result<> reserve(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
+                   const CloneSource* source) const;
+  /// Undoes reserve(). If that fails, collect_garbage() tries again.
+  void discard(const ClaimLock& lock, const std::string& name) const;
+
+  /// The last step. These three changes are durable when they return, and can be repeated after a failure.
+  Result<> complete(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
+                    const CloneSource* source) const;
   Result<> resize(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const;
   Result<> remove(const ClaimLock& lock, const std::string& name) const;
+
+  /// The step between those two for a snapshot, which exists from now on.
+  Result<> record_cut(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const;
+  /// Keeps the reason for later requests, if the volume allows that.
+  void record_failure(const ClaimLock& lock, const std::string& name, const Error& reason) const;
+  /// What it returns is durable.
+  Result<StoredSnapshot> snapshot(const std::string& name) const;
+  Result<std::set<std::string>> snapshot_names() const;
 
   /// Syncs the claims that exist. An earlier driver may have died just before it did so.
   Result<> make_durable() const;
@@ -108,14 +144,18 @@ class Claims {
     std::int64_t free_bytes = 0;
   };
   Result<Space> space() const;
+  /// What that limit leaves for more claims, or for the claim `except`. It is negative if the limit is exceeded.
+  Result<std::int64_t> uncommitted_bytes(double overcommit, const std::string& except = {}) const;
 
  private:
   explicit Claims(SharedVolume& volume) : volume_(&volume) {}
-  Result<ClaimLock> take_lock(const std::string& name, short type) const;
+  Result<ClaimLock> take_lock(const std::string& name, short type, int command) const;
   Result<FileDescriptor> open_claim(const std::string& name) const;
   Result<> set_limit(const ClaimLock& lock, const std::string& claim, std::int64_t bytes) const;
   Result<> build(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
                  const CloneSource* source) const;
+  /// The caller writes the record before it drops the returned lock.
+  Result<ClaimLock> admit(const std::string& name, const ClaimRecord& record) const;
 
   SharedVolume* volume_;
   FileDescriptor root_;

@@ -2,7 +2,9 @@
 
 #include <algorithm>
 #include <array>
+#include <ranges>
 
+#include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
 
 namespace corral::csi {
@@ -25,22 +27,29 @@ Result<> check_mount_options(const std::string& options) {
   return {};
 }
 
+using Field = std::pair<std::string_view, std::string VolumeSettings::*>;
+constexpr std::array<Field, 5> kFields{{{"device", &VolumeSettings::device},
+                                        {"options", &VolumeSettings::options},
+                                        {"formatOn", &VolumeSettings::format_on},
+                                        {"failureTimeout", &VolumeSettings::failure_timeout},
+                                        {"chap", &VolumeSettings::chap}}};
+
 Result<VolumeSettings> parse_volume(const std::string& name, const nlohmann::json& fields) {
   if (!is_plain_name(name, kMostVolumeNameBytes))
     return fail(EINVAL, "the name must be up to {} lower-case letters, digits and hyphens", kMostVolumeNameBytes);
   if (!fields.is_object()) return fail(EINVAL, "expected an object with the field \"device\"");
   VolumeSettings volume{name, {}, {}, {}};
   for (const auto& [key, value] : fields.items()) {
-    std::string* field = key == "device"     ? &volume.device
-                         : key == "options"  ? &volume.options
-                         : key == "formatOn" ? &volume.format_on
-                                             : nullptr;
-    if (field == nullptr) return fail(EINVAL, "unknown field \"{}\"; there are device, options and formatOn", key);
+    const auto field = std::ranges::find(kFields, key, &Field::first);
+    if (field == kFields.end())
+      return fail(EINVAL, "unknown field \"{}\"; there are {}", key, fmt::join(std::views::keys(kFields), ", "));
     if (!value.is_string()) return fail(EINVAL, "\"{}\" must be a string", key);
-    *field = value.get<std::string>();
+    volume.*field->second = value.get<std::string>();
   }
   if (!volume.device.starts_with('/') && !volume.device.starts_with("iscsi://"))
     return fail(EINVAL, "\"device\" must be an absolute path, such as /dev/disk/by-id/..., or an iscsi:// URL");
+  if (!volume.chap.empty() && (!volume.device.starts_with("iscsi://") || volume.device.contains('@')))
+    return fail(EINVAL, "\"chap\" needs an iscsi:// URL without a user");
   TRY_VOID(check_mount_options(volume.options));
   return volume;
 }

@@ -13,8 +13,10 @@ namespace corral::csi {
 struct VolumeSettings {
   std::string name;
   std::string device;
-  std::string options;    ///< for mount.corral
-  std::string format_on;  ///< the only node that may format the device; empty for none
+  std::string options;            ///< for mount.corral
+  std::string format_on;          ///< the only node that may format the device; empty for none
+  std::string failure_timeout{};  ///< for corral config set; empty leaves it as it is
+  std::string chap{};             ///< a directory of the driver's pod with the files username and password, or empty
 };
 
 /// Up to `most` lower-case letters, digits and hyphens, of which the first is no hyphen.

@@ -1,5 +1,7 @@
 // The CSI Controller service. The status codes are those of the "Errors" tables in the specification's spec.md.
 #include <algorithm>
+#include <charconv>
+#include <cmath>
 #include <functional>
 #include <limits>
 
@@ -14,21 +16,39 @@ namespace {
 constexpr std::int64_t kSizeStepBytes = 4096;
 constexpr std::int64_t kLeastClaimBytes = 1 << 20;
 constexpr std::int64_t kDefaultClaimBytes = 1 << 30;
-constexpr std::size_t kMostRequestedNameBytes = 128;
 
 using Parameters = google::protobuf::Map<std::string, std::string>;
 using Capabilities = google::protobuf::RepeatedPtrField<v1::VolumeCapability>;
 
 Result<std::string> volume_named_by(const Driver& driver, const Parameters& parameters) {
   for (const auto& [key, value] : parameters)
-    if (key != "volume" && !key.starts_with("csi.storage.k8s.io/"))
-      return refuse(Status::invalid_argument, "unknown parameter {}; a storage class has only \"volume\"", key);
+    if (key != "volume" && key != "overcommit" && !key.starts_with("csi.storage.k8s.io/"))
+      return refuse(Status::invalid_argument, "unknown parameter {}; a storage class has only volume and overcommit",
+                    key);
   const auto volume = parameters.find("volume");
   if (volume == parameters.end())
     return refuse(Status::invalid_argument, "the storage class needs the parameter \"volume\"");
   if (!driver.volumes.contains(volume->second))
     return refuse(Status::invalid_argument, "volumes.json on node {} has no volume {}", driver.node, volume->second);
   return volume->second;
+}
+
+/// See ClaimRecord::overcommit.
+Result<double> overcommit_in(const Parameters& parameters) {
+  const auto found = parameters.find("overcommit");
+  if (found == parameters.end()) return 0;
+  const std::string& text = found->second;
+  double factor = 0;
+  const char* end = text.data() + text.size();
+  if (std::from_chars(text.data(), end, factor).ptr == end && std::isfinite(factor) && factor > 0) return factor;
+  return refuse(Status::invalid_argument,
+                "overcommit must be a multiple of the volume's size above 0, such as 1 or 1.5, and not {}", text);
+}
+
+/// The ID of the claim or snapshot that is to be copied, or empty.
+const std::string& source_in(const v1::CreateVolumeRequest& request) {
+  const v1::VolumeContentSource& source = request.volume_content_source();
+  return source.has_snapshot() ? source.snapshot().snapshot_id() : source.volume().volume_id();
 }
 
 Result<> check_capabilities(const Capabilities& capabilities) {
@@ -64,14 +84,14 @@ Result<std::int64_t> choose_size(const Claims& claims, const v1::CapacityRange& 
 }
 
 Result<> check_create(const v1::CreateVolumeRequest& request) {
-  if (request.name().empty() || request.name().size() > kMostRequestedNameBytes)
-    return refuse(Status::invalid_argument, "the name must have 1 to {} bytes", kMostRequestedNameBytes);
+  TRY_VOID(check_requested_name(request.name()));
   if (request.volume_capabilities().empty())
     return refuse(Status::invalid_argument, "the volume capabilities are missing");
   if (!request.mutable_parameters().empty())
     return refuse(Status::invalid_argument, "volume attributes classes are not supported");
-  if (request.has_volume_content_source() && request.volume_content_source().volume().volume_id().empty())
-    return refuse(Status::invalid_argument, "the data source must be another claim; snapshots are not supported");
+  if (request.has_volume_content_source() && source_in(request).empty())
+    return refuse(Status::invalid_argument, "the data source must name a claim or a snapshot");
+  TRY_VOID(overcommit_in(request.parameters()));
   TRY_VOID(check_range(request.capacity_range()));
   return check_capabilities(request.volume_capabilities());
 }
@@ -85,7 +105,7 @@ const char* name_of_mode(v1::VolumeCapability::AccessMode::Mode mode) {
 
 /// The provisioner sends the names with --extra-create-metadata.
 ClaimRecord record_for(const v1::CreateVolumeRequest& request) {
-  ClaimRecord record{0, request.volume_content_source().volume().volume_id()};
+  ClaimRecord record{.source = source_in(request), .overcommit = overcommit_in(request.parameters()).value_or(0)};
   for (const auto& [key, value] : request.parameters()) {
     if (key == "csi.storage.k8s.io/pvc/name") record.name = value;
     if (key == "csi.storage.k8s.io/pvc/namespace") record.name_space = value;
@@ -96,25 +116,46 @@ ClaimRecord record_for(const v1::CreateVolumeRequest& request) {
   return record;
 }
 
+Result<ClaimId> source_id_in(const v1::CreateVolumeRequest& request) {
+  if (!request.volume_content_source().has_snapshot()) return claim_id_of(source_in(request));
+  if (const std::optional<ClaimId> id = ClaimId::parse_snapshot(source_in(request))) return *id;
+  return refuse(Status::not_found, "{} is not the ID of a snapshot, which has the form VOLUME/NAME.snapshot",
+                source_in(request));
+}
+
+Result<> copy_into_claim(Driver& driver, const Claims& claims, const ClaimLock& lock, const ClaimId& id,
+                         const v1::CreateVolumeRequest& request, ClaimRecord& record) {
+  TRY(const ClaimId source_id, source_id_in(request));
+  if (record.source == id.text()) return refuse(Status::not_found, "the claim {} does not exist", record.source);
+  TRY(const Claims source_claims, driver.open_claims(source_id.volume));
+  TRY(const ClaimLock source_lock, source_claims.lock_shared(source_id.name));
+  TRY(CloneSource source, source_claims.open_source(source_lock, source_id.name));
+  TRY(record.capacity_bytes, choose_size(claims, request.capacity_range(), source.record.capacity_bytes));
+  if (record.capacity_bytes < source.record.capacity_bytes)
+    return refuse(Status::out_of_range, "a copy needs at least the {} bytes of its source",
+                  source.record.capacity_bytes);
+  TRY_VOID(claims.reserve(lock, id.name, record, &source));
+  if (request.volume_content_source().has_volume()) {
+    if (Result<> cut = source.switch_to_view(driver.views.at(source_id.volume), source_id.name); !cut) {
+      claims.discard(lock, id.name);
+      return cut;
+    }
+  }
+  return claims.complete(lock, id.name, record, &source);
+}
+
 Result<ClaimRecord> create_claim(Driver& driver, const Claims& claims, const ClaimLock& lock, const ClaimId& id,
                                  const v1::CreateVolumeRequest& request) {
   ClaimRecord record = record_for(request);
-  std::optional<CloneSource> source;
-  if (!record.source.empty()) {
-    TRY(const ClaimId source_id, claim_id_of(record.source));
-    if (record.source == id.text()) return refuse(Status::not_found, "the claim {} does not exist", record.source);
-    TRY(const Claims source_claims, driver.open_claims(source_id.volume));
-    TRY(CloneSource opened, source_claims.open_source(source_id.name));
-    source.emplace(std::move(opened));
+  if (record.source.empty()) {
+    TRY(record.capacity_bytes, choose_size(claims, request.capacity_range(), kDefaultClaimBytes));
+    TRY_VOID(claims.reserve(lock, id.name, record, nullptr));
+    TRY_VOID(claims.complete(lock, id.name, record, nullptr));
+  } else {
+    TRY_VOID(copy_into_claim(driver, claims, lock, id, request, record));
   }
-  TRY(record.capacity_bytes,
-      choose_size(claims, request.capacity_range(), source ? source->record.capacity_bytes : kDefaultClaimBytes));
-  if (source && record.capacity_bytes < source->record.capacity_bytes)
-    return refuse(Status::out_of_range, "a clone needs at least the {} bytes of its source",
-                  source->record.capacity_bytes);
-  TRY_VOID(claims.create(lock, id.name, record, source ? &*source : nullptr));
   driver.log.info("created {} with {} bytes{}", id.text(), record.capacity_bytes,
-                  source ? " from " + record.source : "");
+                  record.source.empty() ? "" : " from " + record.source);
   return record;
 }
 
@@ -131,15 +172,14 @@ Result<v1::CreateVolumeResponse> create_volume(Driver& driver, const v1::CreateV
     record = create_claim(driver, claims, lock, id, request);
   }
   if (!record) return std::unexpected(record.error());
-  if (!is_in_range(record->capacity_bytes, request.capacity_range()) ||
-      record->source != request.volume_content_source().volume().volume_id())
+  if (!is_in_range(record->capacity_bytes, request.capacity_range()) || record->source != source_in(request))
     return refuse(Status::already_exists, "the claim {} exists, with {} bytes and {}", id.text(),
                   record->capacity_bytes, record->source.empty() ? "no source" : "the source " + record->source);
   v1::CreateVolumeResponse reply;
   v1::Volume& created = *reply.mutable_volume();
   created.set_volume_id(id.text());
   created.set_capacity_bytes(record->capacity_bytes);
-  if (!record->source.empty()) created.mutable_content_source()->mutable_volume()->set_volume_id(record->source);
+  if (!record->source.empty()) *created.mutable_content_source() = request.volume_content_source();
   return reply;
 }
 
@@ -204,12 +244,20 @@ Result<v1::GetCapacityResponse> get_capacity(Driver& driver, const v1::GetCapaci
   if (!request.parameters().empty()) {
     TRY(wanted, volume_named_by(driver, request.parameters()));
   }
+  TRY(const double overcommit, overcommit_in(request.parameters()));
   for (const auto& [name, volume] : driver.volumes) {
     if (!wanted.empty() && name != wanted) continue;
     TRY(const Claims claims, driver.open_claims(name));
     TRY(const Claims::Space space, claims.space());
-    reply.set_available_capacity(reply.available_capacity() + space.free_bytes);
-    reply.mutable_maximum_volume_size()->set_value(std::max(reply.maximum_volume_size().value(), space.total_bytes));
+    std::int64_t available = space.free_bytes;
+    std::int64_t largest = space.total_bytes;
+    if (overcommit != 0) {
+      TRY(const std::int64_t left, claims.uncommitted_bytes(overcommit));
+      available = std::max<std::int64_t>(left, 0) / kSizeStepBytes * kSizeStepBytes;
+      largest = std::min(largest, available);
+    }
+    reply.set_available_capacity(reply.available_capacity() + available);
+    reply.mutable_maximum_volume_size()->set_value(std::max(reply.maximum_volume_size().value(), largest));
   }
   return reply;
 }
@@ -218,7 +266,7 @@ Result<v1::ControllerGetCapabilitiesResponse> controller_capabilities(const v1::
   using Rpc = v1::ControllerServiceCapability::RPC;
   v1::ControllerGetCapabilitiesResponse reply;
   for (const Rpc::Type type : {Rpc::CREATE_DELETE_VOLUME, Rpc::GET_CAPACITY, Rpc::CLONE_VOLUME, Rpc::EXPAND_VOLUME,
-                               Rpc::SINGLE_NODE_MULTI_WRITER})
+                               Rpc::SINGLE_NODE_MULTI_WRITER, Rpc::CREATE_DELETE_SNAPSHOT, Rpc::LIST_SNAPSHOTS})
     reply.add_capabilities()->mutable_rpc()->set_type(type);
   return reply;
 }

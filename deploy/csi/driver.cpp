@@ -51,6 +51,12 @@ Result<ClaimId> claim_id_of(const std::string& volume_id) {
                 volume_id);
 }
 
+Result<> check_requested_name(const std::string& name) {
+  constexpr std::size_t kMostBytes = 128;
+  if (!name.empty() && name.size() <= kMostBytes) return {};
+  return refuse(Status::invalid_argument, "the name must have 1 to {} bytes", kMostBytes);
+}
+
 std::vector<std::string> mount_options_of(const v1::VolumeCapability& capability) {
   std::vector<std::string> all;
   for (const std::string& options : capability.mount().mount_flags()) {

@@ -25,6 +25,7 @@ struct Driver {
   Logger log;
   std::map<std::string, SharedVolume> volumes{};
   std::map<std::string, Ownership> ownerships{};  ///< by volume
+  std::map<std::string, VolumeViews> views{};     ///< by volume
   Health health{};
 
   /// Fails with FAILED_PRECONDITION if the volume is not configured. Its claims may well exist.
@@ -33,6 +34,8 @@ struct Driver {
 
 /// Fails with INVALID_ARGUMENT if the ID is missing, and with NOT_FOUND if it is not one of this driver's.
 Result<ClaimId> claim_id_of(const std::string& volume_id);
+/// For the name that a request gives to a new claim or snapshot.
+Result<> check_requested_name(const std::string& name);
 
 std::vector<std::string> mount_options_of(const v1::VolumeCapability& capability);
 /// The MS_ flags of a bind mount with this capability. Fails with INVALID_ARGUMENT if it is incomplete or unsupported.
@@ -40,6 +43,7 @@ Result<unsigned long> bind_flags_of(const v1::VolumeCapability& capability);
 
 Methods identity_service(Health& health);
 Methods controller_service(Driver& driver);
+Methods snapshot_service(Driver& driver);
 Methods node_service(Driver& driver);
 /// Tells kubelet the path of the socket with the node service.
 Methods registration_service(const std::string& endpoint, const Logger& log);

@@ -72,9 +72,14 @@ Result<> replace_file(const FileDescriptor& directory, const std::string& name, 
   TRY(const FileDescriptor file, open_below(directory, temporary, O_WRONLY | O_CREAT | O_TRUNC, mode));
   TRY_VOID(write_at(file, contents, 0));
   TRY_VOID(sync_file(file));
-  if (renameat(directory.get(), temporary.c_str(), directory.get(), name.c_str()) != 0)
-    return fail_errno("replacing {}", name);
-  return sync_file(directory);
+  return move_durably(directory, temporary, directory, name);
+}
+
+Result<> move_durably(const FileDescriptor& from, const std::string& name, const FileDescriptor& to,
+                      const std::string& new_name) {
+  if (renameat(from.get(), name.c_str(), to.get(), new_name.c_str()) != 0)
+    return fail_errno("putting {} in place", new_name);
+  return sync_file(to);
 }
 
 }  // namespace corral::csi

@@ -27,6 +27,9 @@ Result<> write_at(const FileDescriptor& file, std::string_view bytes, off_t offs
 Result<> sync_file(const FileDescriptor& file);
 /// Replaces the file atomically and durably. The caller excludes other writers of the same name.
 Result<> replace_file(const FileDescriptor& directory, const std::string& name, std::string_view contents, mode_t mode);
+/// Renames a file or directory, and syncs its new directory.
+Result<> move_durably(const FileDescriptor& from, const std::string& name, const FileDescriptor& to,
+                      const std::string& new_name);
 
 /// Whether the error says that a name, or the file that it led to, is gone.
 inline bool is_gone(const Error& error) {

@@ -113,7 +113,7 @@ Result<> Host::prepare(const FileDescriptor& programs) {
   if (!lock_) return fail_errno("{}", state_directory_);
   if (flock(lock_.get(), LOCK_EX | LOCK_NB) != 0)
     return fail(EBUSY, "{}: another corral-csi is running on this host", state_directory_);
-  for (const char* name : {"volumes", "staging", "controller", "published"})
+  for (const char* name : {"volumes", "staging", "controller", "published", "views", "chap"})
     if (const auto made = make_directory(lock_, name); !made) return std::unexpected(made.error());
   TRY_VOID(allow_execution(path("bin")));
   const FileDescriptor bin(open(path("bin").c_str(), O_RDONLY | O_DIRECTORY | O_NOFOLLOW | O_CLOEXEC));

@@ -12,6 +12,7 @@
 #include "base/parse_number.h"
 #include "base/process/signal_set.h"
 #include "deploy/csi/bind_mount.h"
+#include "deploy/csi/chap_logins.h"
 #include "deploy/csi/claim_list.h"
 #include "deploy/csi/driver.h"
 #include "deploy/csi/files.h"
@@ -168,7 +169,9 @@ Result<std::string> serve_sockets(Driver& driver, const DriverOptions& options) 
   };
   const std::string endpoint = plugin + "/csi.sock";
   std::string registration = fmt::format("{}/{}-reg.sock", registry, kDriverName);
-  TRY_VOID(serve_grpc(driver.host.path("controller/csi.sock"), with_identity(controller_service(driver)), driver.log,
+  Methods controller = controller_service(driver);
+  controller.merge(snapshot_service(driver));
+  TRY_VOID(serve_grpc(driver.host.path("controller/csi.sock"), with_identity(std::move(controller)), driver.log,
                       &driver.health.step_downs()));
   TRY_VOID(serve_grpc(endpoint, with_identity(node_service(driver)), driver.log));
   TRY_VOID(serve_grpc(registration, registration_service(endpoint, driver.log), driver.log));
@@ -199,6 +202,7 @@ Result<std::string> serve_sockets(Driver& driver, const DriverOptions& options) 
 /// Returns only if the driver cannot start.
 Result<> run_driver(const DriverOptions& options, const Logger& log) {
   TRY(std::vector<VolumeSettings> volumes, read_volumes(options.volumes_file));
+  TRY(const ChapLogins logins, ChapLogins::read(volumes));
   TRY(const FileDescriptor programs, open_own_directory());
   if (options.host_pid != 0) {
     TRY_VOID(enter_namespaces_of(options.host_pid));
@@ -206,12 +210,15 @@ Result<> run_driver(const DriverOptions& options, const Logger& log) {
   reset_process();
   Host host(options.state_directory, options.host_pid);
   TRY_VOID(host.prepare(programs));
+  TRY_VOID(logins.install(host, volumes));
   clear_staging(host);
   Driver driver{host, options.node, log};
   for (const VolumeSettings& volume : volumes)
     driver.volumes.try_emplace(volume.name, host, volume, options.node, log);
-  for (auto& [name, volume] : driver.volumes)
+  for (auto& [name, volume] : driver.volumes) {
     driver.ownerships.try_emplace(name, volume);
+    driver.views.try_emplace(name, volume);
+  }
   if (const Result<> ordered = order_shutdown(host); !ordered)
     log.warning("drain this node before a reboot, because the mounts may stop before the pods: {}",
                 ordered.error().describe());
@@ -224,6 +231,7 @@ void run_subcommand(const std::vector<std::string>& words) {
   const auto command = words[0] == "claims"      ? list_claims
                        : words[0] == "keep"      ? run_keeper
                        : words[0] == "stop-pods" ? stop_pods
+                       : words[0] == "hold-view" ? hold_view
                                                  : nullptr;
   if (command == nullptr) return;
   const Result<> done = command(std::span(words).subspan(1));

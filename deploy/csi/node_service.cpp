@@ -8,6 +8,7 @@
 #include <set>
 #include <thread>
 
+#include <fcntl.h>
 #include <sys/mount.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
@@ -114,19 +115,28 @@ void add_usage(v1::NodeGetVolumeStatsResponse& reply, v1::VolumeUsage::Unit unit
   usage.set_available(static_cast<std::int64_t>(available));
 }
 
-/// Adds the usage to the reply, or returns why the claim does not work.
-std::string measure(const MountEntry& mount, const ClaimId& id, v1::NodeGetVolumeStatsResponse& reply) {
+/// Adds the usage to the reply, or returns why the claim does not work. It goes through the volume's own mount, because
+/// a call that hangs on the pod's mount would keep that from being unmounted.
+std::string measure(const Host& host, const MountEntry& mount, const ClaimId& id,
+                    v1::NodeGetVolumeStatsResponse& reply) {
   const Cover cover = cover_on(mount.directory);
   if (cover == Cover::moved)
     return "the claim has moved to another node, or was deleted, while this node was fenced; delete the pod";
   if (!mount.is_corral()) return "the claim's mount is gone; delete the pod";
   if (std::string problem = mount_problem(mount); !problem.empty()) return problem;
   if (cover == Cover::fenced) return "this node was fenced, and has not got the claim's lock back yet";
-  struct stat status{};
+  const FileDescriptor root(open(host.path("volumes/" + id.volume).c_str(), O_PATH | O_DIRECTORY | O_CLOEXEC));
+  if (!root) return fail_errno("the volume is not accessible").error().describe();
+  const Result<dev_t> device = device_of_file(root);
+  if (!device) return device.error().describe();
+  if (*device != mount.device) return "the volume's own mount on this node is gone; delete the pod";
+  const Result<FileDescriptor> data = open_below(root, data_path(id.name).substr(1), O_PATH | O_DIRECTORY);
+  // That walk has made the kernel notice a deletion by another node, which the mount table now shows.
+  if (data ? !shows_live_claim(top_mount_on(mount.directory).value_or(mount), id.name) : is_gone(data.error()))
+    return "the claim has been deleted";
+  if (!data) return "the claim is not accessible: " + data.error().describe();
   struct statvfs counters{};
-  if (stat(mount.directory.c_str(), &status) != 0 || statvfs(mount.directory.c_str(), &counters) != 0)
-    return fail_errno("the claim is not accessible").error().describe();
-  if (status.st_nlink == 0 || !shows_live_claim(mount, id.name)) return "the claim has been deleted";
+  if (fstatvfs(data->get(), &counters) != 0) return fail_errno("the claim is not accessible").error().describe();
   add_usage(reply, v1::VolumeUsage::BYTES, counters.f_blocks * counters.f_frsize, counters.f_bfree * counters.f_frsize,
             counters.f_bavail * counters.f_frsize);
   add_usage(reply, v1::VolumeUsage::INODES, counters.f_files, counters.f_ffree, counters.f_favail);
@@ -198,7 +208,7 @@ class NodeService {
       return refuse(Status::not_found, "{} is not published at {}", id.text(), request.volume_path());
     TRY(const auto at_path, measurements_.enter(*path));
     v1::NodeGetVolumeStatsResponse reply;
-    std::string problem = measure(*mount, id, reply);
+    std::string problem = measure(driver_.host, *mount, id, reply);
     if (problem.empty()) problem = warning_about(id);
     reply.mutable_volume_condition()->set_abnormal(!problem.empty());
     reply.mutable_volume_condition()->set_message(problem.empty() ? "the claim is healthy" : escaped(problem));

@@ -210,6 +210,15 @@ Result<> SharedVolume::keep_spare_journals() {
   return {};
 }
 
+Result<> SharedVolume::apply_failure_timeout() {
+  const bool is_leader = leads();
+  if (is_leader && !has_applied_timeout_)
+    TRY_VOID(host_.run({.words = {host_.program("corral"), "config", "set", mount_point_, "failure-timeout",
+                                  settings_.failure_timeout}}));
+  has_applied_timeout_ = is_leader;
+  return {};
+}
+
 Result<> SharedVolume::check_release() const {
   if (!top_mount_on(mount_point_)) return {};
   if (const Result<reports::Status> status = local_status(); !status || status->release) return {};

@@ -60,6 +60,9 @@ class SharedVolume {
   /// calls this periodically, and it reads the disk only after the membership has changed.
   Result<> keep_spare_journals();
 
+  /// Stores the configured failure timeout when this node becomes the leader. One thread calls this periodically.
+  Result<> apply_failure_timeout();
+
   /// Fails if the mount process is of a release that this driver does not support.
   Result<> check_release() const;
 
@@ -82,6 +85,7 @@ class SharedVolume {
   std::shared_future<Result<>> mounting_;  ///< valid while an attempt runs; all callers share its outcome
   std::atomic<bool> mount_failed_ = false;
   std::uint64_t view_with_spares_ = 0;
+  bool has_applied_timeout_ = false;
 };
 
 }  // namespace corral::csi

@@ -21,8 +21,7 @@ namespace {
 
 constexpr std::size_t kCopyBytes = 1 << 20;
 
-/// The bytes of a struct file_handle. Unlike a path, a handle reaches a file at any depth. Unlike an inode number, it
-/// is not reused.
+/// The bytes of a struct file_handle. Unlike a path, a handle reaches a file at any depth.
 Result<std::string> handle_of(const FileDescriptor& file) {
   alignas(file_handle) std::array<char, sizeof(file_handle) + MAX_HANDLE_SZ> bytes{};
   auto* handle = reinterpret_cast<file_handle*>(bytes.data());
@@ -62,36 +61,23 @@ class TreeCopy {
 
  private:
   Result<> copy_entry(const std::string& name) {
-    // O_PATH pins the inode without opening it, so its type cannot change after the check.
-    const Result<FileDescriptor> source = open_below(from_.directory(), name, O_PATH);
-    if (!source) return is_gone(source.error()) ? Result<>() : std::unexpected(source.error());
-    Result<> copied = copy_inode(*source, name);
-    if (copied || !is_gone(copied.error())) return copied;
-    // Another node has removed the file.
-    if (unlinkat(to_.directory().get(), name.c_str(), 0) != 0 && errno != ENOENT) return copied;
-    return {};
-  }
-
-  Result<> copy_inode(const FileDescriptor& source, const std::string& name) {
+    // O_PATH opens no FIFO or device.
+    TRY(const FileDescriptor source, open_below(from_.directory(), name, O_PATH));
     struct stat status{};
     if (fstat(source.get(), &status) != 0) return fail_errno("stat");
     if (S_ISDIR(status.st_mode)) return enter(name);
     if (status.st_nlink < 2) return copy_file(source, status, name);
-    TRY(const std::string identity, handle_of(source));
-    if (const auto copy = linked_.find(identity); copy != linked_.end())
+    if (const auto copy = linked_.find(status.st_ino); copy != linked_.end())
       return link_by_handle(copy->second, to_.directory(), name);
     TRY_VOID(copy_file(source, status, name));
     TRY(const FileDescriptor copy, open_below(to_.directory(), name, O_PATH));
     TRY(std::string handle, handle_of(copy));
-    linked_.emplace(identity, std::move(handle));
+    linked_.emplace(status.st_ino, std::move(handle));
     return {};
   }
 
   Result<> enter(const std::string& name) {
-    if (Result<> entered = from_.down(name); !entered) {
-      if (entered.error().code() != ENOTDIR && entered.error().code() != ELOOP) return entered;
-      return refuse(Status::aborted, "the directory was replaced meanwhile; stop the pods that write to the claim");
-    }
+    TRY_VOID(from_.down(name));
     if (mkdirat(to_.directory().get(), name.c_str(), 0700) != 0) return fail_errno("mkdir");
     return to_.down(name);
   }
@@ -129,7 +115,7 @@ class TreeCopy {
       for (const off_t end = std::min(hole, size); at < end;) {
         const ssize_t got = pread(source.get(), buffer_.data(), std::min<std::size_t>(kCopyBytes, end - at), at);
         if (got < 0) return fail_errno("read");
-        if (got == 0) break;
+        if (got == 0) return fail(EIO, "read: the file ends before its size");
         TRY_VOID(write_at(copy, std::string_view(buffer_).substr(0, got), at));
         at += got;
       }
@@ -154,7 +140,6 @@ class TreeCopy {
       // SELinux gives all files of a FUSE mount the same label.
       if (std::string_view(name) == "security.selinux") continue;
       const ssize_t bytes = fgetxattr(source.get(), name, buffer_.data(), XATTR_SIZE_MAX);
-      if (bytes < 0 && errno == ENODATA) continue;
       if (bytes < 0 || fsetxattr(copy.get(), name, buffer_.data(), bytes, 0) != 0)
         return fail_errno("copying the extended attribute {}", name);
     }
@@ -166,7 +151,7 @@ class TreeCopy {
 
   TreeCursor from_;
   TreeCursor to_;
-  std::map<std::string, std::string> linked_;  ///< the copy of each file with several links, both as handles
+  std::map<ino_t, std::string> linked_;  ///< for each file with several links, the handle of its copy
   std::string buffer_ = std::string(kCopyBytes, '\0');
 };
 
@@ -175,10 +160,7 @@ class TreeCopy {
 Result<> copy_tree(const FileDescriptor& from, const FileDescriptor& to, const std::string& name) {
   TRY(TreeCursor source, TreeCursor::open(from, name));
   TRY(TreeCursor copy, TreeCursor::open(to, name));
-  Result<> copied = TreeCopy(std::move(source), std::move(copy)).run();
-  // A name is listed twice if it is removed and created again during the walk.
-  if (copied || (copied.error().code() != EEXIST && !is_gone(copied.error()))) return copied;
-  return refuse(Status::aborted, "the source changed during the copy: {}", copied.error().describe());
+  return TreeCopy(std::move(source), std::move(copy)).run();
 }
 
 }  // namespace corral::csi

@@ -1,4 +1,4 @@
-/// Copies the contents of a claim, for a clone.
+/// Copies the contents of a claim, for a clone or a snapshot.
 #pragma once
 
 #include <string>
@@ -12,8 +12,7 @@ namespace corral::csi {
 /// owners, modes, times, holes, hard links and the extended attributes of files and directories. It follows no symlink
 /// and opens no FIFO or device. It does not sync the copy.
 ///
-/// The copy is no snapshot. A file that vanishes meanwhile is left out, and a file that grows is cut at the size it
-/// had. If a directory is moved while it is copied, the copy fails with ABORTED.
+/// The source must not change: it is in a view, or is a snapshot.
 Result<> copy_tree(const FileDescriptor& from, const FileDescriptor& to, const std::string& name);
 
 }  // namespace corral::csi

@@ -39,6 +39,8 @@ void start_upkeep(SharedVolume& volume, Ownership& ownership, bool format, bool 
     start_job(log, Repeat::until_done, seconds(10),
               [&volume] { return format_if_blank(volume.host(), volume.settings(), volume.log()); });
   if (upgrade) start_job(log, Repeat::until_done, seconds(300), [&volume] { return volume.upgrade_mount(); });
+  if (!volume.settings().failure_timeout.empty())
+    start_job(log, Repeat::always, seconds(2), [&volume] { return volume.apply_failure_timeout(); });
   start_job(log, Repeat::always, seconds(2), [&volume] { return volume.check_release(); });
   start_job(log, Repeat::always, seconds(2), [&volume] { return volume.keep_spare_journals(); });
   start_job(log, Repeat::always, seconds(60), [&volume, &ownership, done = false]() mutable -> Result<> {

@@ -110,6 +110,7 @@ corral_e2e(proxmox_guests  integrations/proxmox_guests.py 4096 PARTS 2)
 corral_e2e(proxmox_containers integrations/proxmox_containers.py 4096 PARTS 3)
 corral_e2e(container_kills integrations/container_kills.py 4096)
 corral_e2e(csi             integrations/csi.py       4096)
+corral_e2e(csi_snapshots   integrations/csi_snapshots.py 4096)
 corral_e2e(csi_ownership   integrations/csi_ownership.py 4096 PARTS 3)
 # The gRPC client belongs to Debian's interpreter, which need not be the first in PATH.
 set_tests_properties(e2e_csi e2e_csi_ownership.1 e2e_csi_ownership.2 e2e_csi_ownership.3

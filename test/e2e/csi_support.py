@@ -8,6 +8,7 @@ import os
 import pathlib
 import subprocess
 import tempfile
+import time
 import unittest
 
 import grpc  # type: ignore
@@ -81,8 +82,13 @@ class Driver:
             places = [line.split()[4].replace("\\040", " ") for line in table]
         return [place for place in places if place.startswith(f"{self.directory}/")]
 
+    def wait_for_end_of_view(self) -> None:
+        wait_until(lambda: run("pgrep", "-f", f"snapshot --store {self.state} ", check=False).returncode == 1,
+                   "corral snapshot exits", 60)
+
     def end(self):
         self.kill()
+        self.wait_for_end_of_view()
         for place in reversed(self.mounts()):
             run("umount", place)
 
@@ -91,7 +97,21 @@ class Driver:
             fields["volume_content_source"] = {"volume": {"volume_id": source}}
         fields = {"capacity_range": {"required_bytes": size}, "volume_capabilities": [capability()],
                   "parameters": {"volume": "shared"}, **fields}
-        return self.controller.CreateVolume(name=name, **fields).volume
+        return after_other_snapshots(self.controller.CreateVolume, name=name, **fields).volume
+
+    def restore(self, name, snapshot, size=8 * MIB):
+        """The snapshot's copy has its lock until just after it is ready."""
+        source = {"snapshot": {"snapshot_id": snapshot}}
+        wait_until(lambda: unless_aborted(self.create, name, size, volume_content_source=source), "the lock is free")
+        return self.create(name, size, volume_content_source=source)
+
+    def cut(self, name, source):
+        return after_other_snapshots(self.controller.CreateSnapshot, name=name, source_volume_id=source).snapshot
+
+    def snapshot(self, name, source):
+        """Repeats the call until the snapshot is ready, as the snapshotter does."""
+        wait_until(lambda: self.cut(name, source).ready_to_use, "the snapshot is ready", 120)
+        return self.cut(name, source)
 
     def publish(self, claim, pod, **fields):
         target = self.kubelet / "pods" / pod
@@ -156,6 +176,18 @@ class TwoNodes(DriverTest):
 
     def unfinished(self):
         return os.listdir(self.one.root / "kubernetes/unfinished")
+
+
+def after_other_snapshots(call, **fields):
+    """A volume has one snapshot at a time, and none while a node joins. The sidecars repeat a call that is refused so."""
+    end = time.monotonic() + 60
+    while True:
+        try:
+            return call(**fields)
+        except grpc.RpcError as error:
+            is_busy = "has a snapshot already" in error.details() or "(corral status); try again" in error.details()
+            if error.code() != Code.UNAVAILABLE or not is_busy or time.monotonic() > end:
+                raise
 
 
 def unless_aborted(call, *arguments, **fields):

@@ -230,8 +230,9 @@ suite_handover() {
 }
 # PostgreSQL and a guest are restored from CORRAL_BACKUPS snapshots, during each of which a node is killed.
 suite_backups() {
-  tools/install-dependencies --databases && build release programs &&
-    with_programs test/support/isolated --own-network --in-memory test/load/backups.py
+  tools/install-dependencies --databases && build release programs corral-csi &&
+    with_programs test/support/isolated --own-network --in-memory test/load/backups.py &&
+    with_programs test/support/isolated --own-network --in-memory test/load/claim_backups.py
 }
 # Three databases on a node that is fenced CORRAL_LOSSES times, and crashes as often.
 suite_databases() {

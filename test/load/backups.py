@@ -11,6 +11,7 @@ import subprocess
 import sys
 import threading
 import time
+import unittest
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "e2e"))
 
@@ -25,19 +26,20 @@ BACKUPS = int(os.environ.get("CORRAL_BACKUPS", "20"))
 GUEST_BYTES = 32 * MIB
 
 
-class Backups(cluster.ClusterTest):
-    def check_database(self, scratch: str, acknowledged: list[int]) -> None:
-        restored = PostgreSql(scratch)
-        os.unlink(f"{restored.data}/postmaster.pid")
-        with restored.log:
-            try:
-                done = set(map(int, restored.query("SELECT id FROM done;")))
-                [total] = restored.query("SELECT sum(n) FROM counters;")
-            finally:
-                restored.stop()
-        self.assertEqual(set(acknowledged) - done, set())
-        self.assertEqual(int(total), len(done))
+def check_database(test: unittest.TestCase, scratch: str, acknowledged: list[int]) -> None:
+    restored = PostgreSql(scratch)
+    os.unlink(f"{restored.data}/postmaster.pid")
+    with restored.log:
+        try:
+            done = set(map(int, restored.query("SELECT id FROM done;")))
+            [total] = restored.query("SELECT sum(n) FROM counters;")
+        finally:
+            restored.stop()
+    test.assertEqual(set(acknowledged) - done, set())
+    test.assertEqual(int(total), len(done))
 
+
+class Backups(cluster.ClusterTest):
     def check_guest(self, image: str, flushed: Contents, latest: Contents) -> None:
         """A block has a whole write of its own, from between the last flush and the cut."""
         # As after a power cut, qcow2 may have leaked clusters, which is the status 3.
@@ -74,7 +76,7 @@ class Backups(cluster.ClusterTest):
             victim.start()
             wait_until(victim.ready, "the killed node mounts again", 90)
         self.assertEqual(job.returncode, 0)
-        self.check_database(backup, acknowledged)
+        check_database(self, backup, acknowledged)
         self.check_guest(f"{backup}/guest.qcow2", flushed, latest)
         shutil.rmtree(backup)
         print(f"backup {number + 1}: {len(acknowledged)} commits, {len(flushed)} blocks of the guest", flush=True)

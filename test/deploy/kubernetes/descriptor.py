@@ -47,7 +47,7 @@ def facts(file):
 
     yield from ((service.name, method.name) for service in file.service for method in service.method)
     for message in file.message_type:
-        if message.name not in ("Int64Value", "BoolValue"):
+        if message.name not in ("Int64Value", "BoolValue", "Timestamp"):
             yield from of_message(file.package, message)
 
 

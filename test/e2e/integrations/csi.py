@@ -78,7 +78,7 @@ class Protocol(TwoNodes):
         offered = controller.ControllerGetCapabilities().capabilities
         self.assertEqual({one.rpc.Type.Name(one.rpc.type) for one in offered},
                          {"CREATE_DELETE_VOLUME", "GET_CAPACITY", "CLONE_VOLUME", "EXPAND_VOLUME",
-                          "SINGLE_NODE_MULTI_WRITER"})
+                          "SINGLE_NODE_MULTI_WRITER", "CREATE_DELETE_SNAPSHOT", "LIST_SNAPSHOTS"})
         self.refused(Code.UNIMPLEMENTED, controller.NodePublishVolume)
 
     def test_garbage_on_the_socket(self):
@@ -315,7 +315,7 @@ class Protocol(TwoNodes):
         tenant.start()
         try:
             for number in range(20):
-                unless_aborted((self.one, self.two)[number % 2].create, f"moving-{number}", source=claim)
+                (self.one, self.two)[number // 10].create(f"moving-{number}", source=claim)
             unless_aborted(self.two.controller.DeleteVolume, volume_id=claim)
         finally:
             stop.set()
@@ -421,6 +421,25 @@ class Mounts(TwoNodes):
             os.kill(pid, signal.SIGKILL)
         wait_until(lambda: not self.condition().abnormal, "the mount has restarted", 60)
         (self.target / "after").write_text("the crash")
+
+    def test_a_usage_poll_that_hangs_does_not_pin_the_claim(self):
+        def waiting():
+            return self.two.mount_status()["waiting"]
+
+        # The poll's walk waits for a glock of the stopped node, while the mount of node two reports that it is healthy.
+        run(tool("corral"), "config", "set", self.disk, "failure-timeout", "60s")
+        self.addCleanup(run, tool("corral"), "config", "set", self.disk, "failure-timeout", "5s")
+        pid = self.one.mount_status()["pid"]
+        os.chmod(self.one.root / "kubernetes/claims/kept/data", 0o777)
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            os.kill(pid, signal.SIGSTOP)
+            try:
+                poll = pool.submit(self.condition)
+                wait_until(waiting, "the poll waits", 30)
+                self.two.unpublish(self.claim, self.target)
+                self.assertFalse(poll.done())
+            finally:
+                os.kill(pid, signal.SIGCONT)
 
     def test_pods_are_stopped_for_a_shutdown(self):
         inside = self.directory / "inside"
