@@ -9,6 +9,8 @@ resources:
   - node.yaml
   - controller.yaml
   - storageclass.yaml
+# For VolumeSnapshots, write [snapshots] here.
+components: []
 configMapGenerator:
   - name: corral-csi-volumes
     files: [volumes.json]

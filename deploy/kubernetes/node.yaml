@@ -7,6 +7,11 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: corral-csi-node
+  # A dead node counts as unavailable, and would stall a rollout of one node at a time. Running pods need no driver.
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      maxUnavailable: 51%
   template:
     metadata:
       labels:

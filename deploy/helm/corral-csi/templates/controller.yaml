@@ -11,6 +11,9 @@ spec:
       app.kubernetes.io/name: corral-csi-controller
   template:
     metadata:
+      {{- with .Values.controllerAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
       labels:
         app.kubernetes.io/name: corral-csi-controller
     spec:
@@ -50,19 +53,7 @@ spec:
             - --kube-api-qps=100
             - --kube-api-burst=200
             - --snapshot-orphan-sweep-interval=0
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          resources:
-            requests:
-              cpu: 10m
-              memory: 64Mi
-          volumeMounts:
-            - name: socket
-              mountPath: /csi
-              readOnly: true
+          {{- include "corral-csi.sidecar" . | nindent 10 }}
         - name: resizer
           image: {{ quote .Values.resizerImage }}
           args:
@@ -70,19 +61,18 @@ spec:
             - --leader-election
             - --timeout=60s
             - --handle-volume-inuse-error=false
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop: [ALL]
-          resources:
-            requests:
-              cpu: 10m
-              memory: 64Mi
-          volumeMounts:
-            - name: socket
-              mountPath: /csi
-              readOnly: true
+          {{- include "corral-csi.sidecar" . | nindent 10 }}
+        {{- if .Values.snapshots }}
+        - name: snapshotter
+          image: {{ quote .Values.snapshotterImage }}
+          args:
+            - --csi-address=/csi/csi.sock
+            - --leader-election
+            - --timeout=60s
+            - --retry-interval-max=30s
+            - --feature-gates=CSIVolumeGroupSnapshot=false
+          {{- include "corral-csi.sidecar" . | nindent 10 }}
+        {{- end }}
       volumes:
         - name: socket
           hostPath:

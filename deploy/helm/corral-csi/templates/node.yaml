@@ -8,11 +8,15 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: corral-csi-node
+  updateStrategy: {{ toJson .Values.updateStrategy }}
   template:
     metadata:
       annotations:
         # The driver reads the volumes when it starts.
         checksum/volumes: {{ toJson .Values.volumes | sha256sum | quote }}
+        {{- with .Values.annotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       labels:
         app.kubernetes.io/name: corral-csi-node
     spec:
@@ -24,8 +28,7 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{ toJson . }}
       {{- end }}
-      tolerations:
-        - operator: Exists
+      tolerations: {{ toJson .Values.tolerations }}
       containers:
         - name: driver
           image: {{ quote .Values.image }}
@@ -54,15 +57,27 @@ spec:
             timeoutSeconds: 3
           securityContext:
             privileged: true
-          resources:
-            requests:
-              cpu: 10m
-              memory: 64Mi
+          resources: {{ toJson .Values.resources }}
           volumeMounts:
             - name: volumes
               mountPath: /etc/corral-csi
               readOnly: true
+            {{- range $name, $volume := .Values.volumes }}
+            {{- if $volume.chapSecret }}
+            - name: chap-{{ $name }}-secret
+              mountPath: /etc/corral-csi-chap/{{ $name }}
+              readOnly: true
+            {{- end }}
+            {{- end }}
       volumes:
         - name: volumes
           configMap:
             name: corral-csi-volumes
+        {{- range $name, $volume := .Values.volumes }}
+        {{- if $volume.chapSecret }}
+        - name: chap-{{ $name }}-secret
+          secret:
+            secretName: {{ quote $volume.chapSecret }}
+            defaultMode: 0400
+        {{- end }}
+        {{- end }}

@@ -15,6 +15,9 @@ metadata:
 provisioner: corral.csi
 parameters:
   volume: {{ quote $class.volume }}
+  {{- with $class.overcommit }}
+  overcommit: {{ quote . }}
+  {{- end }}
 allowVolumeExpansion: true
 reclaimPolicy: {{ default "Delete" $class.reclaimPolicy | quote }}
 {{- with $class.volumeBindingMode }}

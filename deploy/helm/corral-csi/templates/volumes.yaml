@@ -7,4 +7,4 @@ metadata:
   namespace: {{ .Release.Namespace }}
   name: corral-csi-volumes
 data:
-  volumes.json: {{ toJson .Values.volumes | quote }}
+  volumes.json: {{ include "corral-csi.volumes" . | quote }}
