@@ -179,7 +179,7 @@ class TwoNodes(DriverTest):
 
 
 def after_other_snapshots(call, **fields):
-    """A volume has one snapshot at a time, and none while a node joins. The sidecars repeat a call that is refused so."""
+    """A volume has one snapshot at a time, and none while a node joins. The sidecars repeat such a call."""
     end = time.monotonic() + 60
     while True:
         try:

@@ -211,7 +211,7 @@ class Overcommit(TwoNodes):
         self.one.create("unlimited")
         size = left() * 10 // 35 // MIB * MIB
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
-            claims = list(filter(None, pool.map(create, range(8))))
+            claims: list[str] = list(filter(None, pool.map(create, range(8))))
         self.assertEqual(len(claims), 3)
         self.refused(Code.RESOURCE_EXHAUSTED, expand, 2 * size)
         (self.one.publish(claims[0], "filled") / "file").write_bytes(bytes(size * 3 // 4))
