@@ -332,7 +332,7 @@ Result<KernelTrial> KernelTrial::run() {
   pollfd wanted{.fd = reader.get(), .events = POLLIN, .revents = 0};
   TrialOutcome outcome{.error = ECHILD};
   if (TEMP_FAILURE_RETRY(poll(&wanted, 1, kLongestTrialMilliseconds)) > 0) {
-    static_cast<void>(read(reader.get(), &outcome, sizeof(outcome)));
+    std::ignore = read(reader.get(), &outcome, sizeof(outcome));
   } else {
     outcome.error = ETIMEDOUT;
     kill(-child, SIGKILL);

@@ -72,7 +72,7 @@ class TrialServer {
                         .unique = unique};
     const std::array<iovec, 3> parts{{{&out, sizeof(out)}, first, second}};
     // The caller judges by what the kernel does afterwards.
-    static_cast<void>(writev(device_, parts.data(), parts.size()));
+    std::ignore = writev(device_, parts.data(), parts.size());
   }
   void refuse(int error) const { send(header_.unique, -error); }
   template <class T>

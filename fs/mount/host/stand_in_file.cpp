@@ -132,7 +132,7 @@ void StandInFile::reply(int error, std::span<const std::byte> bytes) const {
       .len = static_cast<std::uint32_t>(sizeof(out) + bytes.size()), .error = -error, .unique = header().unique};
   const std::array<iovec, 2> parts{{{&out, sizeof(out)}, {const_cast<std::byte*>(bytes.data()), bytes.size()}}};
   // It fails only if the request has a reply already, or if the connection has ended.
-  static_cast<void>(writev(connection_.get(), parts.data(), parts.size()));
+  std::ignore = writev(connection_.get(), parts.data(), parts.size());
 }
 
 }  // namespace corral
