@@ -50,8 +50,9 @@ if(CORRAL_SANITIZE)
   target_compile_options(corral_options INTERFACE -fsanitize=${CORRAL_SANITIZE} -fno-sanitize-recover=all
     -fno-omit-frame-pointer)
   target_link_options(corral_options INTERFACE -fsanitize=${CORRAL_SANITIZE})
-else()
-  # The programs also run on hosts and in guests whose C++ library is older than the compiler's.
+elseif(NOT CORRAL_PACKAGE)
+  # The programs also run on hosts and in guests whose C++ library is older than the compiler's. A package is static
+  # anyway, and there GCC would follow libstdc++ with -Bdynamic, which gives programs that crash at their start.
   target_link_options(corral_options INTERFACE -static-libstdc++ -static-libgcc)
 endif()
 if(CORRAL_SANITIZE MATCHES thread)
