@@ -39,7 +39,9 @@ def python_files():
 def sidecar(name, role):
     if upstream := os.environ.get("CORRAL_SIDECARS"):
         return image_of(name, {"sidecar": pathlib.Path(upstream, f"csi-{role}").read_bytes()}, ["/sidecar"])
-    files = {path[1:]: pathlib.Path(path).read_bytes() for path in python_files()}
+    # The image has no ld.so.cache, through which a library of a newer GCC is found.
+    files = {path[1:] if path.startswith(("/usr/", "/lib")) else f"usr/lib/{os.path.basename(path)}":
+             pathlib.Path(path).read_bytes() for path in python_files()}
     for path in (HERE / "sidecar.py", HERE / "api.py", HERE.parents[1] / "e2e/csi_client.py"):
         files[path.name] = path.read_bytes()
     files["descriptor"] = pathlib.Path(os.environ["CORRAL_CSI_DESCRIPTOR"]).read_bytes()
