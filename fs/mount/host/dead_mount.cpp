@@ -244,10 +244,18 @@ bool is_mount_of_volume(const MountEntry& mount, const std::string& device) {
   return mount.is_corral() && behind_loop_device(source) == behind_loop_device(device);
 }
 
+/// Another mount.corral may exchange the dead mount meanwhile. The table would then name only one that is out of sight.
 std::optional<MountEntry> dead_mount_on(const std::string& directory) {
-  for (const MountEntry& mount : read_mount_table())
-    if (mount.directory == directory && mount.is_corral() && is_in_sight(mount) && is_dead(mount)) return mount;
-  return std::nullopt;
+  const auto id_in_sight = [&directory] {
+    const Result<struct statx> status = stat_mount_point(directory);
+    return status ? status->stx_mnt_id : 0;
+  };
+  for (;;) {
+    const std::uint64_t before = id_in_sight();
+    for (const MountEntry& mount : read_mount_table())
+      if (mount.directory == directory && mount.is_corral() && is_in_sight(mount) && is_dead(mount)) return mount;
+    if (id_in_sight() == before) return std::nullopt;
+  }
 }
 
 Result<bool> cover_dead_mounts(const std::string& directory, const std::string& device, const Logger& log) {

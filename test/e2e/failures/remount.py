@@ -247,6 +247,20 @@ class Remount(unittest.TestCase):
         self.assertEqual(codes[2], 0)
         self.assert_back_and_unmount()
 
+    def test_another_attempt_covers_the_dead_mount_during_a_look_at_it(self):
+        trace = os.path.join(self.volume.folder, "trace")
+        for look in (1, 2, 3):
+            self.crash()
+            run("truncate", "--size", "0", trace)
+            # The first attempt pauses before that statx(2).
+            with subprocess.Popen(["strace", "-o", trace, "-e", "trace=statx", "-e",
+                                   f"inject=statx:delay_enter=1s:when={look}", *self.volume.mount_command()],
+                                  stderr=subprocess.DEVNULL) as first:
+                wait_until(lambda: run("cat", trace).stdout.count("statx(") >= look, "the first attempt looks")
+                run(*self.volume.mount_command(*REFUSED), check=False)
+            self.assertEqual(first.returncode, 0)
+            self.assert_back_and_unmount()
+
     def test_over_another_mount(self):
         """Nothing can be put beneath such a mount. It is still replaced, and a failed attempt leaves a dead mount."""
         run("mount", "--bind", self.root, self.root)
