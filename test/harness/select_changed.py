@@ -37,7 +37,7 @@ RULES = [
     (r"tools/qualify/", "e2e_programs", "e2e_qualify"),
     (r"tools/adopt/", "test_offline", "test_offline"),
     (r"tools/(demo/|quickstart)", "programs", "e2e_quickstart"),
-    (r"deploy/(csi|proxmox)/", "programs corral-csi", r"e2e_\1(_ownership|_guests)?"),
+    (r"deploy/(csi|proxmox)/", "programs corral-csi", r"e2e_\1(_ownership|_snapshots|_guests)?"),
     (r"base/disk/iscsi/", "test_disk test_iscsi", "test_(disk|iscsi)"),
     (r"dlm/cluster/", "test_cluster", "test_cluster(_sim)?"),
     (r"(?:base|journal|fs)/(disk|ondisk|offline|fsck)/", r"test_\1", r"test_\1"),
