@@ -92,9 +92,13 @@ class CrashTest(support.MountedTest):
         wait_until(lambda: state_of(server) == "Z", "the crash", 120)
 
     def await_return(self):
-        """The supervisor can restart a mount that replies to this."""
-        wait_until(lambda: "Mount process" in run(tool("corral"), "status", self.root, check=False).stdout and
-                   run("stat", "-f", self.root, check=False).returncode == 0, "the volume is mounted", 120)
+        """The supervisor can restart a mount that reports its status. Files are served a moment before that."""
+        def reports_status():
+            report = run(tool("corral"), "status", "--json", self.root, check=False).stdout
+            return json.loads(report or "{}").get("mount")
+
+        wait_until(lambda: reports_status() and run("stat", "-f", self.root, check=False).returncode == 0,
+                   "the volume is mounted", 120)
 
     def await_wait_for(self, process):
         wait_until(lambda: any(b"waiting to mount again" in line and f" {process} (".encode() in line
