@@ -6,7 +6,6 @@
 
 #include <fcntl.h>
 #include <nlohmann/json.hpp>
-#include <sys/statvfs.h>
 
 #include "base/quoted.h"
 #include "deploy/csi/claims.h"
@@ -61,10 +60,8 @@ Result<ListedClaim> read_listed(const FileDescriptor& root, const ClaimId& id) {
   TRY(const FileDescriptor claim, open_directory(root, "kubernetes/claims/" + id.name));
   TRY(ClaimRecord record, read_record(claim, id.name));
   TRY(const FileDescriptor data, open_directory(claim, "data"));
-  struct statvfs usage{};
-  if (fstatvfs(data.get(), &usage) != 0) return fail_errno("statfs");
-  return ListedClaim{id, std::move(record), (usage.f_blocks - usage.f_bfree) * usage.f_frsize,
-                     usage.f_files - usage.f_ffree};
+  TRY(const Usage usage, usage_of(data));
+  return ListedClaim{id, std::move(record), usage.bytes, usage.inodes};
 }
 
 void print_claim_table(const std::vector<ListedClaim>& claims) {

@@ -216,9 +216,8 @@ Result<CloneSource> Claims::open_source(const ClaimLock& /*lock*/, const std::st
   if (!data && is_snapshot(name) && is_gone(data.error()))
     return refuse(Status::failed_precondition, "the snapshot {} has failed, and holds no data; use another", name);
   if (!data) return std::unexpected(data.error());
-  struct statvfs usage{};
-  if (fstatvfs(data->get(), &usage) != 0) return fail_errno("statfs of {}", name);
-  source.used_bytes = static_cast<std::int64_t>((usage.f_blocks - usage.f_bfree) * usage.f_frsize);
+  TRY(const Usage usage, usage_of(*data));
+  source.used_bytes = static_cast<std::int64_t>(usage.bytes);
   return source;
 }
 
@@ -235,19 +234,27 @@ Result<> Claims::set_limit(const ClaimLock& lock, const std::string& claim, std:
                    .inherited = lock.descriptor()});
 }
 
+Result<std::map<std::string, ClaimRecord>> Claims::records_in(const std::string& directory) const {
+  TRY(const std::set<std::string> names, names_in(top_, directory));
+  std::map<std::string, ClaimRecord> records;
+  for (const std::string& name : names) {
+    Result<ClaimRecord> found =
+        open_directory(top_, fmt::format("{}/{}", directory, name)).and_then([&name](const FileDescriptor& claim) {
+          return read_record(claim, name);
+        });
+    if (!found && !is_gone(found.error())) return std::unexpected(found.error());
+    if (found) records.emplace(name, *std::move(found));
+  }
+  return records;
+}
+
 /// `unfinished` comes first, so a claim that is completed meanwhile is found at least once.
 Result<std::int64_t> Claims::uncommitted_bytes(double overcommit, const std::string& except) const {
   std::map<std::string, std::int64_t> sizes;
   for (const std::string directory : {"unfinished", "claims", "snapshots"}) {
-    TRY(const std::set<std::string> names, names_in(top_, directory));
-    for (const std::string& name : names) {
-      const Result<ClaimRecord> found =
-          open_directory(top_, fmt::format("{}/{}", directory, name)).and_then([&name](const FileDescriptor& claim) {
-            return read_record(claim, name);
-          });
-      if (!found && !is_gone(found.error())) return std::unexpected(found.error());
-      if (found && name != except) sizes[name] = committed_to(name, *found);
-    }
+    TRY(const auto records, records_in(directory));
+    for (const auto& [name, record] : records)
+      if (name != except) sizes[name] = committed_to(name, record);
   }
   TRY(const Space all, space());
   auto left = static_cast<std::int64_t>(std::min(overcommit * static_cast<double>(all.total_bytes), 0x1p62));
@@ -256,9 +263,25 @@ Result<std::int64_t> Claims::uncommitted_bytes(double overcommit, const std::str
   return left;
 }
 
-Result<ClaimLock> Claims::admit(const std::string& name, const ClaimRecord& record) const {
-  if (record.overcommit == 0) return ClaimLock(FileDescriptor());
+/// A copy that fills the volume would give ENOSPC to the pods of all claims. Running copies count in full.
+Result<> Claims::check_copy_fits(const ClaimRecord& record) const {
+  TRY(const auto running, records_in("unfinished"));
+  TRY(const Space all, space());
+  std::int64_t promised = 0;
+  for (const auto& [name, other] : running)
+    promised += other.used_bytes;
+  if (record.used_bytes + promised <= all.free_bytes) return {};
+  return refuse(Status::resource_exhausted,
+                "a copy of {} needs {} MiB, but volume {} has {} MiB free, and running copies need {} MiB; delete "
+                "files, or run corral grow",
+                record.source, record.used_bytes >> 20, volume_->settings().name, all.free_bytes >> 20, promised >> 20);
+}
+
+Result<ClaimLock> Claims::admit(const std::string& name, const ClaimRecord& record, bool is_copy) const {
+  if (record.overcommit == 0 && !is_copy) return ClaimLock(FileDescriptor());
   TRY(ClaimLock alone, take_lock(kCapacityLock, F_WRLCK, F_OFD_SETLKW));
+  if (is_copy) TRY_VOID(check_copy_fits(record));
+  if (record.overcommit == 0) return alone;
   TRY(const std::int64_t left, uncommitted_bytes(record.overcommit, name));
   const std::int64_t wanted = committed_to(name, record);
   if (wanted <= left) return alone;
@@ -268,18 +291,9 @@ Result<ClaimLock> Claims::admit(const std::string& name, const ClaimRecord& reco
                 name, wanted >> 20, record.overcommit, std::max<std::int64_t>(left, 0) >> 20, volume_->settings().name);
 }
 
-Result<> Claims::reserve(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
-                         const CloneSource* source) const {
+Result<> Claims::reserve(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const {
   TRY_VOID(remove_tree(unfinished_, name));
-  // A copy that fills the volume would give ENOSPC to the pods of all claims.
-  if (source != nullptr) {
-    TRY(const Space all, space());
-    if (source->used_bytes > all.free_bytes)
-      return refuse(Status::resource_exhausted,
-                    "a copy of {} needs {} MiB, but volume {} has {} MiB free; delete files, or run corral grow",
-                    record.source, source->used_bytes >> 20, volume_->settings().name, all.free_bytes >> 20);
-  }
-  TRY(const ClaimLock admitted, admit(name, record));
+  TRY(const ClaimLock admitted, admit(name, record, !record.source.empty()));
   Result<> reserved = make_directory(unfinished_, name).and_then([&record](const FileDescriptor& claim) {
     return write_record(claim, record);
   });
@@ -340,7 +354,6 @@ Result<StoredSnapshot> Claims::snapshot(const std::string& name) const {
   if (!found) return std::unexpected(found.error());
   const Result<FileDescriptor> data = open_directory(directory, "data");
   if (!data && !is_gone(data.error())) return std::unexpected(data.error());
-  TRY_VOID(sync_file(directory));
   return StoredSnapshot{*std::move(found), data.has_value(),
                         open_below(directory, kFailureFile, O_RDONLY).and_then(read_all).value_or("")};
 }
@@ -349,6 +362,8 @@ Result<std::set<std::string>> Claims::snapshot_names() const {
   return names_in(top_, "snapshots");
 }
 
+/// The fsync of any directory commits this node's journal. Another node's changes were committed before they showed
+/// here.
 Result<> Claims::make_durable() const {
   return sync_file(claims_);
 }
@@ -357,7 +372,8 @@ Result<> Claims::make_durable() const {
 Result<> Claims::resize(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const {
   TRY(const FileDescriptor claim, open_claim(name));
   TRY(const ClaimRecord old, read_record(claim, name));
-  TRY(const ClaimLock admitted, admit(name, record.capacity_bytes > old.capacity_bytes ? record : ClaimRecord()));
+  TRY(const ClaimLock admitted,
+      admit(name, record.capacity_bytes > old.capacity_bytes ? record : ClaimRecord(), false));
   TRY_VOID(set_limit(lock, "claims/" + name, record.capacity_bytes));
   return write_record(claim, record);
 }

@@ -15,6 +15,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <memory>
 #include <optional>
 #include <set>
@@ -56,9 +57,8 @@ struct ClaimRecord {
   std::vector<std::string> mount_options{};
   /// The storage class's limit for the sum of all sizes, as a multiple of the volume's size. 0 stands for no limit.
   double overcommit = 0;
-  // Only a snapshot has these.
-  std::int64_t used_bytes = 0;
-  std::int64_t taken_at = 0;  ///< in seconds since 1970
+  std::int64_t used_bytes = 0;  ///< of the source, when the copy began
+  std::int64_t taken_at = 0;    ///< of a snapshot, in seconds since 1970
 };
 
 struct StoredSnapshot {
@@ -114,8 +114,7 @@ class Claims {
 
   /// The first step in creating a claim or snapshot, which must not exist. It counts against the volume's capacity from
   /// now on. Fails with RESOURCE_EXHAUSTED if it would exceed ClaimRecord::overcommit, or if the copy would not fit.
-  Result<> reserve(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
-                   const CloneSource* source) const;
+  Result<> reserve(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const;
   /// Undoes reserve(). If that fails, collect_garbage() tries again.
   void discard(const ClaimLock& lock, const std::string& name) const;
 
@@ -129,11 +128,11 @@ class Claims {
   Result<> record_cut(const ClaimLock& lock, const std::string& name, const ClaimRecord& record) const;
   /// Keeps the reason for later requests, if the volume allows that.
   void record_failure(const ClaimLock& lock, const std::string& name, const Error& reason) const;
-  /// What it returns is durable.
+  /// Call make_durable() before reporting it.
   Result<StoredSnapshot> snapshot(const std::string& name) const;
   Result<std::set<std::string>> snapshot_names() const;
 
-  /// Syncs the claims that exist. An earlier driver may have died just before it did so.
+  /// Syncs the claims and snapshots that exist. An earlier driver may have died just before it did so.
   Result<> make_durable() const;
 
   /// Removes what interrupted requests have left behind.
@@ -155,7 +154,9 @@ class Claims {
   Result<> build(const ClaimLock& lock, const std::string& name, const ClaimRecord& record,
                  const CloneSource* source) const;
   /// The caller writes the record before it drops the returned lock.
-  Result<ClaimLock> admit(const std::string& name, const ClaimRecord& record) const;
+  Result<ClaimLock> admit(const std::string& name, const ClaimRecord& record, bool is_copy) const;
+  Result<> check_copy_fits(const ClaimRecord& record) const;
+  Result<std::map<std::string, ClaimRecord>> records_in(const std::string& directory) const;
 
   SharedVolume* volume_;
   FileDescriptor root_;

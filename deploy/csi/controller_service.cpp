@@ -2,7 +2,6 @@
 #include <algorithm>
 #include <charconv>
 #include <cmath>
-#include <functional>
 #include <limits>
 
 #include "deploy/csi/claim_users.h"
@@ -134,7 +133,8 @@ Result<> copy_into_claim(Driver& driver, const Claims& claims, const ClaimLock& 
   if (record.capacity_bytes < source.record.capacity_bytes)
     return refuse(Status::out_of_range, "a copy needs at least the {} bytes of its source",
                   source.record.capacity_bytes);
-  TRY_VOID(claims.reserve(lock, id.name, record, &source));
+  record.used_bytes = source.used_bytes;
+  TRY_VOID(claims.reserve(lock, id.name, record));
   if (request.volume_content_source().has_volume()) {
     if (Result<> cut = source.switch_to_view(driver.views.at(source_id.volume), source_id.name); !cut) {
       claims.discard(lock, id.name);
@@ -149,7 +149,7 @@ Result<ClaimRecord> create_claim(Driver& driver, const Claims& claims, const Cla
   ClaimRecord record = record_for(request);
   if (record.source.empty()) {
     TRY(record.capacity_bytes, choose_size(claims, request.capacity_range(), kDefaultClaimBytes));
-    TRY_VOID(claims.reserve(lock, id.name, record, nullptr));
+    TRY_VOID(claims.reserve(lock, id.name, record));
     TRY_VOID(claims.complete(lock, id.name, record, nullptr));
   } else {
     TRY_VOID(copy_into_claim(driver, claims, lock, id, request, record));
@@ -274,16 +274,15 @@ Result<v1::ControllerGetCapabilitiesResponse> controller_capabilities(const v1::
 }  // namespace
 
 Methods controller_service(Driver& driver) {
-  const auto with_driver = [&driver](auto function) { return std::bind_front(function, std::ref(driver)); };
   return {
       {"/csi.v1.Controller/ControllerGetCapabilities", unary<v1::Empty>(controller_capabilities)},
-      {"/csi.v1.Controller/CreateVolume", unary<v1::CreateVolumeRequest>(with_driver(create_volume))},
-      {"/csi.v1.Controller/DeleteVolume", unary<v1::DeleteVolumeRequest>(with_driver(delete_volume))},
+      {"/csi.v1.Controller/CreateVolume", unary<v1::CreateVolumeRequest>(driver.bind(create_volume))},
+      {"/csi.v1.Controller/DeleteVolume", unary<v1::DeleteVolumeRequest>(driver.bind(delete_volume))},
       {"/csi.v1.Controller/ControllerExpandVolume",
-       unary<v1::ControllerExpandVolumeRequest>(with_driver(expand_volume))},
+       unary<v1::ControllerExpandVolumeRequest>(driver.bind(expand_volume))},
       {"/csi.v1.Controller/ValidateVolumeCapabilities",
-       unary<v1::ValidateVolumeCapabilitiesRequest>(with_driver(validate_capabilities))},
-      {"/csi.v1.Controller/GetCapacity", unary<v1::GetCapacityRequest>(with_driver(get_capacity))},
+       unary<v1::ValidateVolumeCapabilitiesRequest>(driver.bind(validate_capabilities))},
+      {"/csi.v1.Controller/GetCapacity", unary<v1::GetCapacityRequest>(driver.bind(get_capacity))},
   };
 }
 

@@ -1,6 +1,7 @@
 /// What the gRPC services share: the configured volumes, and the checks of a request's common fields.
 #pragma once
 
+#include <functional>
 #include <map>
 #include <string>
 
@@ -30,6 +31,8 @@ struct Driver {
 
   /// Fails with FAILED_PRECONDITION if the volume is not configured. Its claims may well exist.
   Result<Claims> open_claims(const std::string& volume);
+  /// Makes a method of a function whose first parameter is the driver.
+  auto bind(auto function) { return std::bind_front(function, std::ref(*this)); }
 };
 
 /// Fails with INVALID_ARGUMENT if the ID is missing, and with NOT_FOUND if it is not one of this driver's.

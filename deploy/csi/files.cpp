@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <linux/openat2.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <sys/syscall.h>
 
 #include "deploy/csi/status.h"
@@ -80,6 +81,12 @@ Result<> move_durably(const FileDescriptor& from, const std::string& name, const
   if (renameat(from.get(), name.c_str(), to.get(), new_name.c_str()) != 0)
     return fail_errno("putting {} in place", new_name);
   return sync_file(to);
+}
+
+Result<Usage> usage_of(const FileDescriptor& directory) {
+  struct statvfs counters{};
+  if (fstatvfs(directory.get(), &counters) != 0) return fail_errno("statfs");
+  return Usage{(counters.f_blocks - counters.f_bfree) * counters.f_frsize, counters.f_files - counters.f_ffree};
 }
 
 }  // namespace corral::csi

@@ -2,6 +2,7 @@
 /// component at a time. It therefore follows no symlink, and never writes below a mount point that is not mounted.
 #pragma once
 
+#include <cstdint>
 #include <string>
 #include <string_view>
 
@@ -30,6 +31,13 @@ Result<> replace_file(const FileDescriptor& directory, const std::string& name, 
 /// Renames a file or directory, and syncs its new directory.
 Result<> move_durably(const FileDescriptor& from, const std::string& name, const FileDescriptor& to,
                       const std::string& new_name);
+
+struct Usage {
+  std::uint64_t bytes = 0;
+  std::uint64_t inodes = 0;
+};
+/// What counts against the directory's quota.
+Result<Usage> usage_of(const FileDescriptor& directory);
 
 /// Whether the error says that a name, or the file that it led to, is gone.
 inline bool is_gone(const Error& error) {

@@ -4,7 +4,6 @@
 // A snapshot is a copy of a claim, which is made from a view (volume_views.h). CreateSnapshot replies after the cut,
 // because a backup keeps its applications frozen until then. The copy holds the snapshot's lock. So a snapshot without
 // data whose lock is free has lost its view, and stays failed: a new cut would show another instant than was reported.
-#include <functional>
 #include <limits>
 #include <thread>
 
@@ -56,7 +55,7 @@ Result<StoredSnapshot> take_snapshot(Driver& driver, Claims claims, ClaimLock lo
   ClaimRecord record = source.record;
   record.source = source_id.text();
   record.used_bytes = source.used_bytes;
-  TRY_VOID(claims.reserve(lock, id.name, record, &source));
+  TRY_VOID(claims.reserve(lock, id.name, record));
   SnapshotCopy copy{id, std::move(claims), std::move(record), std::move(source), std::move(lock)};
   if (const Result<> cut = copy.cut(driver.views.at(id.volume), source_id.name); !cut) {
     copy.claims.discard(copy.lock, id.name);
@@ -82,6 +81,7 @@ Result<StoredSnapshot> find_or_take(Driver& driver, const ClaimId& id, const Cla
   if (found && lock && !found->is_complete)
     return refuse(Status::internal, "the snapshot {} has failed, so delete it and take another: {}", id.text(),
                   found->failure.empty() ? "its copy was interrupted" : found->failure);
+  TRY_VOID(claims.make_durable());
   return found;
 }
 
@@ -122,11 +122,15 @@ Result<> collect_snapshots(Driver& driver, const std::string& volume, const v1::
     const ClaimId id{volume, name};
     if (!request.snapshot_id().empty() && id.text() != request.snapshot_id()) continue;
     const Result<StoredSnapshot> stored = claims.snapshot(name);
-    if (!stored && status_of(stored.error()) != Status::not_found) return std::unexpected(stored.error());
+    if (!stored && status_of(stored.error()) != Status::not_found) {
+      // A damaged record costs only its own snapshot.
+      if (stored.error().code() != EINVAL || !request.snapshot_id().empty()) return std::unexpected(stored.error());
+      driver.log.error("{} is not listed: {}", id.text(), stored.error().describe());
+    }
     if (stored && (request.source_volume_id().empty() || stored->record.source == request.source_volume_id()))
       into.emplace(id.text(), describe_snapshot(id, *stored));
   }
-  return {};
+  return claims.make_durable();
 }
 
 /// A token is the ID of the next entry, so it stays valid while snapshots come and go.
@@ -149,11 +153,10 @@ Result<v1::ListSnapshotsResponse> list_snapshots(Driver& driver, const v1::ListS
 }  // namespace
 
 Methods snapshot_service(Driver& driver) {
-  const auto with_driver = [&driver](auto function) { return std::bind_front(function, std::ref(driver)); };
   return {
-      {"/csi.v1.Controller/CreateSnapshot", unary<v1::CreateSnapshotRequest>(with_driver(create_snapshot))},
-      {"/csi.v1.Controller/DeleteSnapshot", unary<v1::DeleteSnapshotRequest>(with_driver(delete_snapshot))},
-      {"/csi.v1.Controller/ListSnapshots", unary<v1::ListSnapshotsRequest>(with_driver(list_snapshots))},
+      {"/csi.v1.Controller/CreateSnapshot", unary<v1::CreateSnapshotRequest>(driver.bind(create_snapshot))},
+      {"/csi.v1.Controller/DeleteSnapshot", unary<v1::DeleteSnapshotRequest>(driver.bind(delete_snapshot))},
+      {"/csi.v1.Controller/ListSnapshots", unary<v1::ListSnapshotsRequest>(driver.bind(list_snapshots))},
   };
 }
 

@@ -5,6 +5,7 @@ import concurrent.futures
 import contextlib
 import os
 import pathlib
+import signal
 import threading
 import time
 
@@ -169,6 +170,26 @@ class Snapshots(TwoNodes):
         self.assertEqual([entry.snapshot.snapshot_id for page in pages for entry in page.entries],
                          [one.snapshot_id for one in self.listed()])
 
+    def test_running_copies_count_against_the_free_space(self):
+        size = self.one.controller.GetCapacity().available_capacity * 2 // 5 // MIB * MIB
+        claim = self.one.create("large", size + 4 * MIB).volume_id
+        target = self.one.publish(claim, "large")
+        run("fallocate", "--length", str(size), str(target / "file"))
+        with self.copies_held(self.one):
+            first = self.one.cut("fits", claim).snapshot_id
+            self.assertIn("running copies need", self.refused(Code.RESOURCE_EXHAUSTED, self.one.cut, "second", claim))
+        self.one.snapshot("fits", claim)
+        self.delete(first)
+        (target / "file").unlink()
+
+    def test_a_damaged_record_costs_only_its_snapshot(self):
+        claim = self.one.create("twice").volume_id
+        good, bad = (self.one.snapshot(name, claim).snapshot_id for name in ("good", "damaged"))
+        (self.one.root / "kubernetes/snapshots/damaged.snapshot/claim.json").write_text("{")
+        self.assertEqual([one.snapshot_id for one in self.listed(source_volume_id=claim)], [good])
+        self.assertIn("is damaged", self.refused(Code.INTERNAL, self.listed, snapshot_id=bad))
+        self.delete(bad)
+
     def test_bad_requests(self):
         controller, claim = self.one.controller, self.one.create("plain").volume_id
         for fields in ({"name": "bad"}, {"source_volume_id": claim}, {"name": "bad", "source_volume_id": "shared:/www"},
@@ -187,6 +208,19 @@ class Snapshots(TwoNodes):
             self.assertEqual(self.listed(snapshot_id=other), [])
         self.assertEqual(len(self.listed(source_volume_id=claim)), 1)
         self.one.publish(claim, "plain")
+
+
+class Crash(TwoNodes):
+    def test_a_reported_copy_survives_a_crash_of_its_node(self):
+        claim = self.one.create("source").volume_id
+        files = {f"file-{size}": os.urandom(size) for size in (10, 5000, 3 * MIB)}
+        target = self.two.publish(claim, "source")
+        for name, data in files.items():
+            (target / name).write_bytes(data)
+        clone = self.one.create("clone", source=claim).volume_id
+        os.kill(self.one.mount_status()["pid"], signal.SIGKILL)
+        target = self.two.publish(clone, "clone")
+        self.assertEqual([name for name, data in files.items() if (target / name).read_bytes() != data], [])
 
 
 class Overcommit(TwoNodes):
