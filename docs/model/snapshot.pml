@@ -19,6 +19,7 @@
 
 byte disk, at_cut, store;
 bit saved, record_runs, flag, is_cutting, is_taken;
+bit may_write[2];          /* listed, and not asked to follow yet */
 bit has_slot[2], asked_to_follow[2], confirmed[2], in_flight[2], asks[2], released[2], told_over[2];
 byte follows[2];
 
@@ -75,6 +76,8 @@ active proctype cutter() {
   awaited[0] = has_slot[0];
   awaited[1] = has_slot[1];
   flag = 1;
+  atomic { may_write[0] = awaited[0]; may_write[1] = awaited[1] }
+  atomic { may_write[0] = 0; may_write[1] = 0 }
   asked_to_follow[0] = awaited[0];
   asked_to_follow[1] = awaited[1];
   atomic { confirmed[0] == awaited[0] && confirmed[1] == awaited[1] -> at_cut = disk; is_taken = 1 }
@@ -88,8 +91,8 @@ active proctype server() {
   byte node, value;
 end:
   do
-  :: atomic { asks[0] && !is_cutting -> asks[0] = 0; told_over[0] = 1 }
-  :: atomic { asks[1] && !is_cutting -> asks[1] = 0; told_over[1] = 1 }
+  :: atomic { asks[0] && (!is_cutting || may_write[0]) -> asks[0] = 0; told_over[0] = 1 }
+  :: atomic { asks[1] && (!is_cutting || may_write[1]) -> asks[1] = 0; told_over[1] = 1 }
   :: is_taken && (asks[0] || asks[1]) ->
      atomic {
        if

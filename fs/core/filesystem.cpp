@@ -76,7 +76,7 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
   ahead_ = std::make_unique<InodesAhead>(volume_, *directories_);
   data_ = std::make_unique<FileData>(volume_, *allocator_, *tree_, options_.dirty_data_bytes());
   attributes_ = std::make_unique<ExtendedAttributes>(volume_, *allocator_, superblock_.fs_format);
-  freezer_ = std::make_unique<Freezer>(volume_, environment_.journal, [this] { return come_to_rest(); });
+  freezer_ = std::make_unique<Freezer>(volume_, environment_.journal, [this] { return write_what_is_waiting(); });
   reclaimer_ = std::make_unique<Reclaimer>(*this);
   idle_glocks_ = std::make_unique<IdleGlocks>(volume_, *inodes_);
 }
@@ -318,11 +318,13 @@ Task<void> Filesystem::reclaim_everything() {
   co_await reclaimer_->reclaim_everything();
 }
 
-/// Data, and what this node has counted.
+/// Data, and what this node and dead ones have counted.
 Task<Result<>> Filesystem::write_what_is_waiting() {
   CO_TRY_VOID(co_await data_->write_back_all());
   CO_TRY_VOID(co_await allocator_->quota().sync());
-  co_return co_await allocator_->statfs().sync();
+  CO_TRY_VOID(co_await allocator_->statfs().sync());
+  co_await recovery_work_->merge_statfs_deltas();
+  co_return Result<>{};
 }
 
 /// What this node has counted may stay in its own files, for the next mount with this journal.
@@ -348,13 +350,6 @@ Task<Result<>> Filesystem::write_everything() {
   const bool work_left = glocks_.waits_no_more() || recovery_work_->has_work_left();
   if (changing && volume_.writable()) co_return co_await journal_->shut_down(true, work_left);
   co_return Result<>{};
-}
-
-Task<Result<>> Filesystem::come_to_rest() {
-  if (journal_->frozen()) co_return Result<>{};
-  CO_TRY_VOID(co_await write_what_is_waiting());
-  co_await recovery_work_->merge_statfs_deltas();
-  co_return co_await journal_->freeze();
 }
 
 Task<Result<>> Filesystem::unmount() {

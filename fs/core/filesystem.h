@@ -132,8 +132,6 @@ class Filesystem {
   void open_journal(const OfflineReplay& own);
   void withdrawn(const Error& reason);
   Task<void> reclaim_everything();
-  /// Everything is written, in its place, and the journal ends as that of a frozen volume.
-  Task<Result<>> come_to_rest();
   Task<Result<>> write_what_is_waiting();
   Result<> unless_unreachable(Result<> synced);
   Task<Result<>> write_everything();

@@ -7,6 +7,7 @@
 #include "dlm/cluster/access/clone_detector.h"
 #include "dlm/cluster/area/disk_size.h"
 #include "fs/node/failure_evidence.h"
+#include "fs/node/take_snapshot.h"
 
 namespace corral {
 
@@ -222,8 +223,15 @@ void ClusterNode::join_snapshots() {
     options_.settings.serves_snapshot = serves;
     set_slot_settings(options_.settings);
   };
-  environment_.snapshots.join(
-      {.membership = *incarnation_.membership, .link = *link_, .area = area_, .announce = announce});
+  const auto freezer = [this] {
+    Filesystem* filesystem = recovery_.filesystem();
+    return filesystem != nullptr ? &filesystem->freezer() : nullptr;
+  };
+  environment_.snapshots.join({.membership = *incarnation_.membership,
+                               .link = *link_,
+                               .area = area_,
+                               .announce = announce,
+                               .writers = writers_behind(freezer)});
 }
 
 /// A node that is still joining has no applications, and a node that leaves has released its locks.

@@ -53,6 +53,7 @@ class Handover {
   std::string obstacle() const {
     std::string found = lasting_obstacle();
     if (found.empty()) found = user_.obstacle();
+    if (found.empty() && fs_.freezer().is_pausing_for_peer()) found = "another node is taking a snapshot";
     if (found.empty() && node_ != nullptr && !node_->is_idle()) found = "a lock or a heartbeat is waiting for a reply";
     return found;
   }

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <functional>
+#include <memory>
 #include <optional>
 #include <string>
 
@@ -11,6 +12,22 @@
 
 namespace corral::snapshot {
 
+/// The node's filesystem, as far as another node's cut needs it.
+class Writers {
+ public:
+  enum class State : std::uint8_t {
+    unmounted,  ///< The node is mounting or unmounting, and may write.
+    running,
+    quiescing,
+    quiesced,  ///< Everything is written in place, and the journal is clean.
+  };
+  virtual ~Writers() = default;
+  virtual State state() const = 0;
+  /// Not while unmounted. A further call replaces `until`.
+  virtual void pause_until(Time until, std::function<void()> on_quiesced) = 0;
+  virtual void resume() = 0;
+};
+
 /// A node's place in its cluster.
 struct Cluster {
   const cluster::Membership& membership;
@@ -18,6 +35,7 @@ struct Cluster {
   cluster::ClusterArea area;
   /// Sets SlotSettings::serves_snapshot for the next heartbeats.
   std::function<void(bool serves)> announce;
+  std::unique_ptr<Writers> writers;
 };
 
 /// Both devices keep the memory of their transfers, so a coroutine may be destroyed while it waits for one.

@@ -71,6 +71,12 @@ Task<Result<>> Follower::ask(Message message, std::uint64_t chunks) {
   co_return Result<>{};
 }
 
+void Follower::begin_with_delay(Duration delay) {
+  if (delay_counted_until_ != Time()) return;
+  delay_ = delay;
+  delay_counted_until_ = context_.executor.now();
+}
+
 void Follower::take_reply(const Message& reply) {
   const auto found = requests_.find(reply.request);
   if (found == requests_.end()) return;

@@ -36,6 +36,8 @@ class Follower {
   /// The same, but the server gives the ranges up in place of copying them.
   Task<Result<>> wait_until_excluded(std::vector<ByteRange> ranges);
 
+  /// The server has kept the writers waiting so long before this follower was made.
+  void begin_with_delay(Duration delay);
   void take_reply(const Message& reply);
   /// The requests may have been lost with a connection.
   void ask_again();

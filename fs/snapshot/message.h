@@ -47,7 +47,11 @@ struct Message {
     released,  ///< replies to a request; the chunks in `released` may be overwritten
     progress,  ///< only for operators
     over,      ///< write freely
+    pause,     ///< quiesce for the cut, or stay so
     // To the server.
+    pausing,    ///< the sender has not quiesced yet
+    paused,     ///< it has
+    resumed,    ///< it could not, or has waited too long, so there can be no cut
     following,  ///< the sender has no write in flight that it has not asked for
     save,       ///< requests the chunks of the one range, which is within a region
     exclude,    ///< requests to give up the ranges, which the kernel is about to write directly
@@ -60,7 +64,7 @@ struct Message {
   ChunkSet released{};  ///< in the region of the request
   Summary summary{};    ///< with follow, progress, over and abandon
 
-  bool is_for_server() const { return type >= Type::following; }
+  bool is_for_server() const { return type >= Type::pausing; }
 };
 void fields(auto& visit, Message& it) {
   visit(it.type, it.id, it.request, it.ranges, it.released, it.summary);

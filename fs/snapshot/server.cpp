@@ -10,8 +10,8 @@ namespace corral::snapshot {
 using namespace std::chrono_literals;
 
 namespace {
-/// The volume is frozen meanwhile.
-constexpr Duration kLongestConfirmation = 1s;
+/// Of a node at the cut. The others' writers wait meanwhile.
+constexpr Duration kLongestSilence = 1s;
 /// The flag of a snapshot that has just ended stays in its server's slot until the next heartbeat.
 constexpr Duration kLongestHeartbeatInterval = 1500ms;
 constexpr Duration kBetweenAttempts = 50ms;
@@ -81,7 +81,7 @@ Task<Result<>> Server::prepare() {
   co_return check_not_ended();
 }
 
-/// A freeze would block all writers until a hung node is recovered, so the snapshot waits for that first.
+/// A cut beside a hung node would pause all writers in vain, so the snapshot waits for its recovery first.
 Task<Result<>> Server::wait_for_quiet_cluster() {
   const Time began = context_.executor.now();
   const Duration timeout = context_.cluster->membership.core().timing().failure_timeout;
@@ -123,12 +123,16 @@ Result<> Server::check_slots(const Slots& slots) const {
   return outcome;
 }
 
-Task<Result<>> Server::cut() {
+/// The slots are read before the other nodes pause, because this node's disk may be slow. A dead node keeps its slot
+/// until its journal is replayed, and never replies.
+Task<Result<>> Server::cut(Duration patience) {
   CO_TRY_VOID(check_not_ended());
   CHECK_INVARIANT(phase_ == Phase::preparing);
-  phase_ = Phase::cutting;
+  phase_ = Phase::listing;
+  CO_TRY_VOID(co_await list_nodes());
+  CO_TRY_VOID(co_await ask_all_nodes(Phase::pausing, patience));
   summary_.taken_at = context_.executor.clock().wall().seconds;
-  CO_TRY_VOID(co_await wait_for_followers());
+  CO_TRY_VOID(co_await ask_all_nodes(Phase::cutting, patience));
   old_.emplace(context_.executor, context_.volume, std::move(options_.store), options_.limit_bytes);
   old_->on_store_failure = [this](const Error& error) { store_failed(error); };
   free_.emplace(*old_);
@@ -139,29 +143,68 @@ Task<Result<>> Server::cut() {
   co_return Result<>{};
 }
 
-Task<Result<>> Server::wait_for_followers() {
-  unconfirmed_.emplace(context_.self, context_.name);
-  if (context_.cluster) {
-    CO_TRY(const Slots slots, co_await read_slots());
-    if (Result<> ready = check_slots(slots); !ready && ready.error().code() != EAGAIN) co_return ready;
-    for (const cluster::FoundSlot& found : slots)
-      if (found.slot->state != cluster::SlotState::free) unconfirmed_.emplace(found.slot->member(), found.slot->name);
+Task<Result<>> Server::list_nodes() {
+  nodes_.emplace(context_.self, Node{context_.name});
+  if (!context_.cluster) co_return Result<>{};
+  CO_TRY(const Slots slots, co_await read_slots());
+  if (Result<> ready = check_slots(slots); !ready && ready.error().code() != EAGAIN) co_return ready;
+  for (const cluster::FoundSlot& found : slots)
+    if (found.slot->state != cluster::SlotState::free) nodes_.emplace(found.slot->member(), Node{found.slot->name});
+  co_return Result<>{};
+}
+
+/// A node that is still joining ignores the request, and one that has paused resumes unless it is repeated.
+Task<Result<>> Server::ask_all_nodes(Phase phase, Duration patience) {
+  const bool is_pausing = phase == Phase::pausing;
+  const Message request = message_with_summary(is_pausing ? Message::Type::pause : Message::Type::follow);
+  const Time began = context_.executor.now();
+  phase_ = phase;
+  changed_.notify_all();
+  for (auto& [member, node] : nodes_) {
+    node.heard_at = began;
+    node.is_ready = is_pausing && member == context_.self;
   }
-  const Time give_up = context_.executor.now() + kLongestConfirmation;
-  for (Time next{}; !unconfirmed_.empty() && !has_ended();) {
-    const Time now = context_.executor.now();
-    if (now >= give_up)
-      co_return fail(EBUSY, "node {} has not confirmed the snapshot within 1 s (corral status); try again",
-                     unconfirmed_.begin()->second);
-    // A node that is still joining ignores the message.
-    if (now >= next) {
-      next = now + kBetweenAttempts;
-      for (const Member& member : std::views::keys(unconfirmed_))
-        context_.send(member, message_with_summary(Message::Type::follow));
+  for (Time next{};;) {
+    CO_TRY(const bool are_ready, are_all_ready(began, patience));
+    if (are_ready) co_return Result<>{};
+    if (context_.executor.now() >= next) {
+      next = context_.executor.now() + kBetweenAttempts;
+      for (const auto& [member, node] : nodes_)
+        if (is_pausing ? member != context_.self : !node.is_ready) context_.send(member, request);
     }
     static_cast<void>(co_await changed_.wait_until(next));
   }
-  co_return check_not_ended();
+}
+
+Result<bool> Server::are_all_ready(Time began, Duration patience) const {
+  TRY_VOID(check_not_ended());
+  const Time now = context_.executor.now();
+  bool are_ready = true;
+  for (const Node& node : std::views::values(nodes_)) {
+    if (node.has_resumed)
+      return fail(EBUSY, "node {} could not quiesce, or this host kept it waiting for 2 s (corral status); try again",
+                  node.name);
+    if (node.is_ready) continue;
+    if (now >= node.heard_at + kLongestSilence)
+      return fail(EBUSY, "node {} has not replied within 1 s (corral status); try again", node.name);
+    if (now >= began + patience)
+      return fail(ETIMEDOUT,
+                  "node {} has not quiesced within {} s: it has much to write, or a long operation is running (corral "
+                  "top, corral locks); try again, or raise --timeout",
+                  node.name, std::chrono::duration_cast<std::chrono::seconds>(patience).count());
+    are_ready = false;
+  }
+  return are_ready;
+}
+
+void Server::take_reply(Member from, Message::Type type) {
+  const auto found = nodes_.find(from);
+  if (found == nodes_.end() || (phase_ != Phase::pausing && phase_ != Phase::cutting)) return;
+  Node& node = found->second;
+  node.heard_at = context_.executor.now();
+  if (type == Message::Type::resumed) node.has_resumed = true;
+  if (type == (phase_ == Phase::pausing ? Message::Type::paused : Message::Type::following)) node.is_ready = true;
+  changed_.notify_all();
 }
 
 Message Server::message_with_summary(Message::Type type) {
@@ -264,8 +307,8 @@ void Server::connected(Member peer) {
 }
 
 void Server::received(Member from, Message message) {
-  if (message.type == Message::Type::following) {
-    if (message.id == options_.id && unconfirmed_.erase(from) != 0) changed_.notify_all();
+  if (message.type <= Message::Type::following) {
+    if (message.id == options_.id) take_reply(from, message.type);
   } else if (message.type == Message::Type::abandon) {
     if (message.id == options_.id || message.id == 0)
       finish(EndCause::no_reply, std::move(message.summary.reason), from == context_.self);
@@ -275,10 +318,14 @@ void Server::received(Member from, Message message) {
   }
 }
 
+/// A writer that is listed, or whose slot list_nodes() will find, may write freely until it is asked to follow.
+bool Server::must_wait_for_cut(Member writer) const {
+  return phase_ == Phase::listing || phase_ == Phase::cutting || (phase_ == Phase::pausing && !nodes_.contains(writer));
+}
+
 Task<void> Server::serve(Member from, Message request) {
-  while (phase_ == Phase::cutting)
+  while (must_wait_for_cut(from))
     co_await changed_.wait();
-  // Before the cut the sender may write freely, because its slot is there, and cut() will ask it to follow.
   if (phase_ != Phase::running) co_return context_.send_over(from, request.id);
   if (request.id != options_.id) co_return context_.send(from, message_with_summary(Message::Type::follow));
   Message reply{.type = Message::Type::released, .id = request.id, .request = request.request};

@@ -1,7 +1,7 @@
 /// The owner of a snapshot. It makes the cut, saves chunks for the writers of all nodes, and reads the device as it
 /// was. It takes no glock, so a writer may wait for it under any lock.
 ///
-///     preparing -> cutting -> running -> ended      (each phase may also end)
+///     preparing -> listing -> pausing -> cutting -> running -> ended      (each phase may also end)
 ///
 /// No node can miss the cut. The server sets a flag in its slot, and later reads all slots, whose nodes must confirm. A
 /// node claims its slot, and later reads all slots, whose flags it obeys. One of the two therefore sees the other.
@@ -37,11 +37,12 @@ class Server {
   Server(const Server&) = delete;
   Server& operator=(const Server&) = delete;
 
-  /// Does what needs no freeze. Fails with EBUSY beside another snapshot or while the membership keeps changing, and
+  /// Does what needs no pause. Fails with EBUSY beside another snapshot or while the membership keeps changing, and
   /// with EPROTONOSUPPORT beside a node of an older release.
   Task<Result<>> prepare();
-  /// Call this while the volume is frozen. The snapshot shows the device as it is when this returns.
-  Task<Result<>> cut();
+  /// Call this while this node's writers are paused. The other nodes get `patience` to quiesce. The snapshot shows the
+  /// device as it is when this returns.
+  Task<Result<>> cut(Duration patience);
 
   /// After cut().
   const DeviceGeometry& geometry() const { return old_->geometry(); }
@@ -61,14 +62,25 @@ class Server {
   void connected(Member peer);
 
  private:
-  enum class Phase : std::uint8_t { preparing, cutting, running, ended };
+  enum class Phase : std::uint8_t { preparing, listing, pausing, cutting, running, ended };
   using Slots = std::vector<cluster::FoundSlot>;
+  /// A node that takes part in the cut.
+  struct Node {
+    std::string name;
+    Time heard_at{};
+    bool is_ready = false;  ///< for the next phase
+    bool has_resumed = false;
+  };
 
   Result<> check_not_ended() const;
   Task<Result<>> wait_for_quiet_cluster();
   Task<Result<Slots>> read_slots();
   Result<> check_slots(const Slots& slots) const;
-  Task<Result<>> wait_for_followers();
+  Task<Result<>> list_nodes();
+  Task<Result<>> ask_all_nodes(Phase phase, Duration patience);
+  Result<bool> are_all_ready(Time began, Duration patience) const;
+  void take_reply(Member from, Message::Type type);
+  bool must_wait_for_cut(Member writer) const;
   void finish(EndCause cause, std::string reason, bool is_news);
   Message message_with_summary(Message::Type type);
   void tell_members(const Message& message);
@@ -85,7 +97,7 @@ class Server {
   ServerOptions options_;
   Summary summary_;
   Phase phase_ = Phase::preparing;
-  std::map<Member, std::string> unconfirmed_;  ///< while cutting, with their names
+  std::map<Member, Node> nodes_;
   std::optional<OldData> old_;
   std::optional<FreeChunks> free_;
   bool is_index_read_ = false;

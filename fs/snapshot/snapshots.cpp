@@ -100,9 +100,9 @@ void Snapshots::deliver(Member from, Message message) {
   Follower* follower = gate_.follower_of(from);
   const bool is_followed = follower != nullptr && follower->id() == message.id;
   if (message.type == Message::Type::follow) {
-    gate_.follow(from, message.id, message.summary.node);
-    gate_.confirm(from, message.id);
-    view_installed();
+    follow(from, message);
+  } else if (message.type == Message::Type::pause) {
+    pause_.request(from, message.id);
   } else if (message.type == Message::Type::released) {
     if (is_followed) follower->take_reply(message);
   } else if (message.type == Message::Type::progress) {
@@ -110,12 +110,27 @@ void Snapshots::deliver(Member from, Message message) {
     if (follower != nullptr && follower->id() == 0) gate_.follow(from, message.id, message.summary.node);
     if (follower != nullptr) note(message.summary);
   } else {
+    pause_.end(message.id);
     if (is_followed || (follower != nullptr && follower->id() == 0 && message.summary.id != 0)) follower->stop();
     if (message.summary.id != 0 && message.summary.cause != EndCause::not_taken) note(message.summary);
     // Its server has forgotten why it ended, as after an upgrade. Status then shows no snapshot, rather than a guess.
     if (context_.latest && context_.latest->id == message.id && context_.latest->cause == EndCause::none)
       context_.latest.reset();
   }
+}
+
+/// The server ignores the reply if its cut is complete. Its own node is paused by take_snapshot().
+void Snapshots::follow(Member server, const Message& message) {
+  gate_.follow(server, message.id, message.summary.node);
+  if (server == context_.self) {
+    gate_.confirm(server, message.id);
+  } else if (pause_.end_at_cut(message.id)) {
+    gate_.follower_of(server)->begin_with_delay(pause_.delay());
+    gate_.confirm(server, message.id);
+  } else {
+    send(server, {.type = Message::Type::resumed, .id = message.id});
+  }
+  view_installed();
 }
 
 /// The first cause stays.

@@ -1,6 +1,7 @@
 /// One incarnation's part in temporary snapshots. docs/internals/SNAPSHOTS.md has the design.
 ///
 ///     gate.h, follower.h   every node: a write waits until the old data is saved
+///     pause.h              every other node: its writers pause for the cut
 ///     server.h             the snapshot's node: makes the cut, and serves writers and readers
 ///     old_data.h           its copies, in a store (store.h)
 ///     record.h             how a writer ends a snapshot whose server does not reply
@@ -16,6 +17,7 @@
 
 #include "base/disk/kept_memory_device.h"
 #include "fs/snapshot/gate.h"
+#include "fs/snapshot/pause.h"
 
 namespace corral::snapshot {
 
@@ -62,12 +64,14 @@ class Snapshots final : private LinkUser {
   void send(Member to, const Message& message);
   Task<void> deliver_own_messages();
   void deliver(Member from, Message message);
+  void follow(Member server, const Message& message);
   void note(const Summary& summary);
 
   KeptMemoryDevice reads_;
   KeptMemoryDevice record_;
   Context context_;
   Gatekeeper gate_{context_};
+  Pause pause_{context_};
   GatedDevice background_;
   GatedDevice device_;
   Server* server_ = nullptr;

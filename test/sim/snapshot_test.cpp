@@ -25,10 +25,13 @@ class SnapshotCluster : public MountedCluster {
     must(write((*this)[1], image, 0, std::string(kImageChunks * kChunkBytes, 'o')));
   }
 
+  Result<std::unique_ptr<snapshot::Server>> serve(std::uint32_t node, std::uint64_t limit_bytes) {
+    return snapshots(node).serve({.id = random.next() | 1,
+                                  .store = std::make_unique<SimulatedStore>(executor, store),
+                                  .limit_bytes = limit_bytes});
+  }
   Result<> try_to_take(std::uint32_t node, std::unique_ptr<snapshot::Server>& into, std::uint64_t limit_bytes) {
-    TRY(into, snapshots(node).serve({.id = random.next() | 1,
-                                     .store = std::make_unique<SimulatedStore>(executor, store),
-                                     .limit_bytes = limit_bytes}));
+    TRY(into, serve(node, limit_bytes));
     return run(take_snapshot(*into, nodes[node]->filesystem->freezer(), 10s));
   }
   void take(std::uint64_t limit_bytes = std::uint64_t{1} << 30) {
@@ -130,6 +133,62 @@ TEST_CASE("a server that is slow or hung costs writers at most 3 s, once", "[sna
   cluster.nodes[0]->device.set_latency({.least = 1ms, .most = 1ms});
   cluster.pass(10s);
   cluster.check_ended(EndCause::no_reply);
+}
+
+TEST_CASE("a server that hangs at any step of its cut costs writers at most 3 s", "[snapshot]") {
+  const int microseconds = GENERATE(0, 300, 1000, 3000, 6000, 10'000, 15'000, 20'000, 30'000, 50'000, 100'000);
+  CAPTURE(microseconds);
+  SnapshotCluster cluster;
+  cluster.overwrite(1);
+  cluster.must(write(cluster[1], cluster.image, 0, std::string(kImageChunks * kChunkBytes, 'o')));
+  // The server gets the glock of the statfs file, which the others then need in order to quiesce.
+  for (const std::uint32_t node : {0, 1})
+    cluster.must(create(cluster[node], cluster.root(), fmt::format("new{}", node), regular()));
+  cluster.must(cluster[1].files.fsync(cluster.image, true));
+  cluster.server = cluster.serve(0, 1 << 30).value();
+  Freezer& freezer = cluster.nodes[1]->filesystem->freezer();
+  std::optional<Result<>> taken;
+  Scope taking(cluster.executor);
+  taking.spawn([](SnapshotCluster& in, std::optional<Result<>>& out) -> Task<void> {
+    out = co_await take_snapshot(*in.server, in.nodes[0]->filesystem->freezer(), 10s);
+  }(cluster, taken));
+  cluster.clock.run_until(cluster.executor, [&] { return freezer.is_pausing_for_peer() || taken; });
+  REQUIRE_FALSE(taken);
+  cluster.pass(microseconds * 1us);
+  for (const std::uint32_t other : {1, 2})
+    cluster.network.cut(NodeId(0), NodeId(other));
+
+  const Time began = cluster.clock.now();
+  for (std::uint64_t chunk = 0; chunk < 8; ++chunk) {
+    cluster.must(write(cluster[1], cluster.image, chunk * kChunkBytes, std::string(4096, 'n')));
+    cluster.must(cluster[1].files.fsync(cluster.image, true));
+  }
+  CHECK(cluster.clock.now() - began < 3s);
+  cluster.network.heal_all();
+  cluster.clock.run_until(cluster.executor, [&] { return taken.has_value(); });
+  if (*taken) CHECK_FALSE(cluster.run(cluster.server->confirm()));
+  cluster.server.reset();
+  cluster.pass(5s);
+  cluster.must(write(cluster[1], cluster.image, 0, std::string(kImageChunks * kChunkBytes, 'o')));
+  cluster.take();
+  cluster.overwrite(1);
+  CHECK(cluster.count_unreadable() == 0);
+}
+
+TEST_CASE("a server with a backlog and a slow disk keeps no other node paused", "[snapshot]") {
+  SnapshotCluster cluster;
+  const BlockNo own = cluster.must(create(cluster[0], cluster.root(), "own", regular()));
+  cluster.must(write(cluster[0], own, 0, std::string(8 << 20, 'b')));
+  cluster.nodes[0]->device.set_latency({.least = 1s, .most = 1s});
+  Duration paused{};
+  Scope watching(cluster.executor);
+  watching.spawn([](SnapshotCluster& in, Duration& out) -> Task<void> {
+    for (;; co_await in.executor.sleep_for(1ms))
+      if (in.nodes[1]->filesystem->freezer().is_pausing_for_peer()) out += 1ms;
+  }(cluster, paused));
+  cluster.take();
+  CHECK(paused > 0ms);
+  CHECK(paused < 500ms);
 }
 
 TEST_CASE("a slow or stalled array ends no snapshot", "[snapshot]") {

@@ -45,10 +45,10 @@ GlockRef glock_of(Volume& volume, GlockName name) {
 
 }  // namespace
 
-Freezer::Freezer(Volume& volume, JournalId self, std::function<Task<Result<>>()> come_to_rest)
+Freezer::Freezer(Volume& volume, JournalId self, std::function<Task<Result<>>()> write_out)
     : volume_(volume),
       self_(self),
-      come_to_rest_(std::move(come_to_rest)),
+      write_out_(std::move(write_out)),
       changes_(glock_of(volume, kFreezeGlock)),
       requests_(glock_of(volume, kThawGlock)),
       record_(glock_of(volume, kFreezeRecordGlock)),
@@ -56,7 +56,8 @@ Freezer::Freezer(Volume& volume, JournalId self, std::function<Task<Result<>>()>
       changed_(volume.executor),
       follower_(std::make_unique<Scope>(volume.executor)),
       thawing_(std::make_unique<Scope>(volume.executor)),
-      timer_(std::make_unique<Scope>(volume.executor)) {}
+      timer_(std::make_unique<Scope>(volume.executor)),
+      peer_pause_(std::make_unique<Scope>(volume.executor)) {}
 
 std::string Freezer::describe(const Frozen& frozen) const {
   if (!frozen.by) return "by another node";
@@ -104,12 +105,13 @@ Task<void> Freezer::take(std::optional<Result<GlockHolder>>& into, GlockMode mod
   changed_.notify_all();
 }
 
-Task<Result<GlockHolder>> Freezer::take_exclusively(Duration patience, std::stop_token stop) {
-  const Time give_up = volume_.executor.now() + patience;
+/// `give_up` may change meanwhile.
+Task<Result<GlockHolder>> Freezer::take_in_time(GlockMode mode, const Time& give_up, std::stop_token stop) {
+  const Time began = volume_.executor.now();
   std::optional<Result<GlockHolder>> taken;
   const std::stop_callback wake(stop, [this] { changed_.notify_all(); });
   Scope asking(volume_.executor);  // asks no more when it goes
-  asking.spawn(take(taken, GlockMode::exclusive));
+  asking.spawn(take(taken, mode));
   while (!taken && !stop.stop_requested() && volume_.executor.now() < give_up)
     static_cast<void>(co_await changed_.wait_until(give_up));
   if (taken) co_return *std::move(taken);
@@ -117,7 +119,7 @@ Task<Result<GlockHolder>> Freezer::take_exclusively(Duration patience, std::stop
   co_return fail(ETIMEDOUT,
                  "{}: not all nodes quiesced within {} s: a long operation is running (corral top, corral locks), or a "
                  "node does not respond (corral status); the volume is not frozen",
-                 volume_.device.name(), std::chrono::duration_cast<std::chrono::seconds>(patience).count());
+                 volume_.device.name(), std::chrono::round<std::chrono::seconds>(give_up - began).count());
 }
 
 Task<Result<>> Freezer::freeze(Duration patience, std::stop_token stop, std::optional<std::chrono::seconds> at_most) {
@@ -130,9 +132,10 @@ Task<Result<>> Freezer::freeze(Duration patience, std::stop_token stop, std::opt
   }
   CO_TRY(const GlockHolder record, co_await record_unless_frozen(GlockMode::exclusive));
   CO_TRY(GlockHolder requests, co_await requests_->acquire(GlockMode::shared));
-  auto changes = co_await take_exclusively(patience, std::move(stop));
+  const Time give_up = volume_.executor.now() + patience;
+  auto changes = co_await take_in_time(GlockMode::exclusive, give_up, std::move(stop));
   if (!changes) co_return std::unexpected(changes.error());
-  CO_TRY_VOID(co_await come_to_rest_());
+  CO_TRY_VOID(co_await come_to_rest());
   frozen_ = Frozen{.by = self_, .since = volume_.clock.wall()};
   if (at_most) frozen_->until = frozen_->since.seconds + at_most->count();
   record_->set_value(value_of(*frozen_));
@@ -143,16 +146,71 @@ Task<Result<>> Freezer::freeze(Duration patience, std::stop_token stop, std::opt
   co_return Result<>{};
 }
 
-Task<Result<GlockHolder>> Freezer::pause(Duration patience, std::stop_token stop) {
+Task<Result<>> Freezer::come_to_rest() {
+  if (volume_.journal->frozen()) co_return Result<>{};
+  CO_TRY_VOID(co_await write_out_());
+  co_return co_await volume_.journal->freeze();
+}
+
+Task<Result<Freezer::Paused>> Freezer::pause(Duration patience, std::stop_token stop) {
   const Mutex::Guard turn = co_await turn_.lock();
   if (held_) co_return refuse(*frozen_);
-  CO_TRY(const GlockHolder reading, co_await record_unless_frozen(GlockMode::shared));
-  CO_TRY(GlockHolder changes, co_await take_exclusively(patience, std::move(stop)));
-  if (!volume_.options.read_only) {
-    CO_TRY_VOID(volume_.check_writable());
-    CO_TRY_VOID(co_await come_to_rest_());
+  Paused paused;
+  CO_TRY(paused.record, co_await record_unless_frozen(GlockMode::shared));
+  if (volume_.options.read_only) co_return paused;
+  const Time give_up = volume_.executor.now() + patience;
+  CO_TRY(paused.changes, co_await take_in_time(GlockMode::shared, give_up, std::move(stop)));
+  CO_TRY_VOID(volume_.check_writable());
+  CO_TRY_VOID(co_await come_to_rest());
+  co_return paused;
+}
+
+Task<void> Freezer::write_out(std::optional<Result<>>& outcome) {
+  outcome = co_await write_out_();
+  changed_.notify_all();
+}
+
+/// Writing out may wait for a glock of the node that hangs. It then goes on as one change among the others.
+Task<Result<GlockHolder>> Freezer::quiesce_for_peer() {
+  if (volume_.options.read_only) co_return GlockHolder();
+  CO_TRY(GlockHolder changes, co_await take_in_time(GlockMode::shared, resume_at_, {}));
+  CO_TRY_VOID(volume_.check_writable());
+  if (volume_.journal->frozen()) co_return changes;
+  std::optional<Result<>> written;
+  Scope writing(volume_.executor);
+  writing.spawn(write_out(written));
+  while (!written && volume_.executor.now() < resume_at_)
+    static_cast<void>(co_await changed_.wait_until(resume_at_));
+  if (!written) {
+    changes.convert(kChangeMode);
+    co_await writing.join();
+    co_return fail(ETIMEDOUT);
   }
+  CO_TRY_VOID(*written);
+  CO_TRY_VOID(co_await volume_.journal->freeze());
   co_return changes;
+}
+
+void Freezer::pause_for_peer(Time until, std::function<void()> on_quiesced) {
+  resume_at_ = until;
+  changed_.notify_all();
+  if (peer_pause_ && !is_pausing_for_peer()) peer_pause_->spawn(stay_paused(std::move(on_quiesced)));
+}
+
+Task<void> Freezer::stay_paused(std::function<void()> on_quiesced) {
+  co_await volume_.executor.yield();  // the caller is receiving a message
+  const Result<GlockHolder> changes = co_await quiesce_for_peer();
+  if (!changes) co_return;
+  has_quiesced_for_peer_ = true;
+  on_quiesced();
+  while (volume_.executor.now() < resume_at_)
+    static_cast<void>(co_await changed_.wait_until(resume_at_));
+  has_quiesced_for_peer_ = false;
+}
+
+void Freezer::resume() {
+  resume_at_ = {};
+  changed_.notify_all();
 }
 
 Task<Result<>> Freezer::thaw_here() {
@@ -202,7 +260,7 @@ Task<Result<>> Freezer::thaw() {
 }
 
 Task<Result<>> Freezer::giving_up() {
-  CO_TRY_VOID(co_await come_to_rest_());
+  CO_TRY_VOID(co_await come_to_rest());
   if (!frozen_) frozen_ = Frozen{.by = std::nullopt, .since = volume_.clock.wall()};
   changed_.notify_all();
   if (follower_ && follower_->running() == 0) follower_->spawn(follow());
@@ -239,6 +297,9 @@ Task<Result<std::optional<GlockHolder>>> Freezer::change_unless_at_rest() {
 
 Task<void> Freezer::close() {
   timer_.reset();
+  resume();
+  if (peer_pause_) co_await peer_pause_->join();
+  peer_pause_.reset();
   if (held_) {
     volume_.log.warning("the volume was frozen by this node, which is unmounting: thawing it");
     co_await thaw_here_and_tell();
@@ -249,6 +310,8 @@ Task<void> Freezer::close() {
 }
 
 void Freezer::abandon() {
+  peer_pause_.reset();
+  has_quiesced_for_peer_ = false;
   timer_.reset();
   thawing_.reset();
   follower_.reset();

@@ -14,6 +14,9 @@
 /// Work of the background that comes up meanwhile, such as freeing unlinked inodes, waits; access times stay as they
 /// are. A journal that ends in this way says that its node may have such work left: the next mount that reads it looks
 /// for that.
+///
+/// A pause brings only this node to rest. The node keeps the freeze glock, and a shared holder keeps its own changes
+/// out, so it can resume without any other node.
 #pragma once
 
 #include <functional>
@@ -28,8 +31,8 @@ namespace corral {
 
 class Freezer {
  public:
-  /// `come_to_rest` writes everything and ends the journal. `self` is this node's journal.
-  Freezer(Volume& volume, JournalId self, std::function<Task<Result<>>()> come_to_rest);
+  /// `write_out` writes all that is in memory only, and may wait for other nodes. `self` is this node's journal.
+  Freezer(Volume& volume, JournalId self, std::function<Task<Result<>>()> write_out);
 
   struct Frozen {
     std::optional<JournalId> by;  ///< the journal of the node that froze the volume, as far as is known
@@ -46,9 +49,19 @@ class Freezer {
   /// where some node does not come to rest in that time, ECANCELED after a stop: then everything goes on. With
   /// `at_most` it thaws by itself after that time, so that nothing waits for ever when the thaw was forgotten.
   Task<Result<>> freeze(Duration patience, std::stop_token stop = {}, std::optional<std::chrono::seconds> at_most = {});
-  /// A freeze that lasts as long as the holder, and that no operator sees or thaws. A read-only mount may take it too.
-  /// It fails like freeze().
-  Task<Result<GlockHolder>> pause(Duration patience, std::stop_token stop = {});
+  struct Paused {
+    GlockHolder record;  ///< A freeze would wait for this node, and block those that have not paused yet.
+    GlockHolder changes;
+  };
+  /// Pauses this node for as long as the result lives. No operator sees or thaws that. It fails like freeze().
+  Task<Result<Paused>> pause(Duration patience, std::stop_token stop = {});
+  /// Pauses this node for another one, which holds a Paused and may hang. A further call replaces `until`. After a
+  /// failure the node just resumes.
+  void pause_for_peer(Time until, std::function<void()> on_quiesced);
+  bool is_pausing_for_peer() const { return peer_pause_ && peer_pause_->running() != 0; }
+  bool has_quiesced_for_peer() const { return has_quiesced_for_peer_; }
+  /// Ends the pause for another node.
+  void resume();
   /// Returns when this node may change the volume again. EINVAL where it is not frozen.
   Task<Result<>> thaw();
   /// What is left to be written at unmount needs the right to change the volume; none where it is frozen and this node
@@ -70,7 +83,11 @@ class Freezer {
     GlockHolder requests;
   };
   Task<void> take(std::optional<Result<GlockHolder>>& into, GlockMode mode);
-  Task<Result<GlockHolder>> take_exclusively(Duration patience, std::stop_token stop);
+  Task<Result<GlockHolder>> take_in_time(GlockMode mode, const Time& give_up, std::stop_token stop);
+  Task<Result<>> come_to_rest();
+  Task<void> write_out(std::optional<Result<>>& outcome);
+  Task<Result<GlockHolder>> quiesce_for_peer();
+  Task<void> stay_paused(std::function<void()> on_quiesced);
   Task<Result<GlockHolder>> record_unless_frozen(GlockMode mode);
   Task<Result<std::optional<Frozen>>> frozen_by_record();
   Task<Result<>> thaw_here();
@@ -82,7 +99,7 @@ class Freezer {
 
   Volume& volume_;
   JournalId self_;
-  std::function<Task<Result<>>()> come_to_rest_;
+  std::function<Task<Result<>>()> write_out_;
   GlockRef changes_;
   GlockRef requests_;
   GlockRef record_;
@@ -94,6 +111,9 @@ class Freezer {
   std::unique_ptr<Scope> thawing_;
   std::optional<Time> thaw_at_;
   std::unique_ptr<Scope> timer_;
+  Time resume_at_{};
+  bool has_quiesced_for_peer_ = false;
+  std::unique_ptr<Scope> peer_pause_;
 };
 
 }  // namespace corral

@@ -65,6 +65,13 @@ void GlockHolder::keep_data_version() {
   if (mode_ != GlockMode::shared && !std::exchange(keeps_data_version_, true)) glock_->use_.keep_data();
 }
 
+void GlockHolder::convert(GlockMode mode) {
+  glock_->use_.leave(std::exchange(mode_, mode), glock_->now());
+  CHECK_INVARIANT(!glock_->held_by_anyone() && glock_->is_covered(mode));
+  glock_->use_.enter(mode);
+  glock_->advance();
+}
+
 void GlockHolder::release() {
   if (GlockRef glock = std::move(glock_)) glock->leave(mode_);
 }
@@ -101,7 +108,7 @@ void Glock::check_state() const {
       break;
     case GlockState::promoting:
     case GlockState::trying:
-      CHECK_INVARIANT(!covers(node_mode_, target_) && !use_.is_held());
+      CHECK_INVARIANT(!is_covered(target_) && !use_.is_held());
   }
 }
 
@@ -152,7 +159,7 @@ void Glock::run_queue() {
 }
 
 bool Glock::must_not_wait_for(GlockMode mode) const {
-  return table_.waits_no_more_ && !covers(node_mode_, mode);
+  return table_.waits_no_more_ && !is_covered(mode);
 }
 
 void Glock::serve_while_invalidating(bool serve) {
@@ -240,7 +247,7 @@ std::optional<GlockHolder> Glock::try_acquire(GlockMode mode) {
 std::optional<GlockHolder> Glock::try_join(GlockMode mode) {
   if (!held_by_anyone()) return try_acquire(mode);
   if (table_.refusing_ || !table_.lock_space_.was_certain() || is_converting()) return std::nullopt;
-  if (!covers(node_mode_, mode) || !use_.is_compatible_with(mode)) return std::nullopt;
+  if (!is_covered(mode) || !use_.is_compatible_with(mode)) return std::nullopt;
   use_.enter(mode);
   return GlockHolder(GlockRef(this), mode);
 }
@@ -258,7 +265,7 @@ Task<Result<std::optional<GlockHolder>>> Glock::attempt(GlockMode mode, LockHow 
   while (!table_.refusing_ && queue_.empty() && !held_by_anyone()) {
     if (must_not_wait_for(mode)) co_return std::nullopt;
     const bool raised_for_sure = mode == GlockMode::exclusive && table_.lock_space_.unshared(name_);
-    const bool can_ask = node_mode_ == GlockMode::unlocked || covers(node_mode_, mode) || raised_for_sure;
+    const bool can_ask = node_mode_ == GlockMode::unlocked || is_covered(mode) || raised_for_sure;
     if (!can_ask && state_ == GlockState::stable) request_demote(GlockMode::exclusive);
     if (state_ == GlockState::stable) break;
     if (CancellationToken::is_cancelled()) co_return fail(EINTR);
@@ -309,7 +316,7 @@ bool Glock::is_change_due() const {
 }
 
 bool Glock::needs_promote() const {
-  return contended() && !covers(node_mode_, first_waiter().mode);
+  return contended() && !is_covered(first_waiter().mode);
 }
 
 void Glock::advance() {

@@ -60,6 +60,8 @@ class [[nodiscard]] GlockHolder {
   Glock& glock() const { return *glock_; }
   /// This holder does not count in Glock::data_version(): it changes no file data, or drops the copies itself.
   void keep_data_version();
+  /// Turns the only holder into one of another mode, which the node's mode covers. No demote can come in between.
+  void convert(GlockMode mode);
 
  private:
   friend class Glock;
@@ -200,9 +202,10 @@ class Glock : public boost::intrusive::list_base_hook<> {
   void set_state(GlockState next) { set_state(next, target_); }
   void check_state() const;
   bool is_converting() const { return state_ >= GlockState::demoting; }
+  bool is_covered(GlockMode mode) const { return covers(node_mode_, use_.node_mode_for(mode)); }
   /// False while the node's mode does not cover the request, or a demote comes first.
   bool may_grant(GlockMode mode) const {
-    return !is_converting() && covers(node_mode_, mode) && (state_ == GlockState::serving || !overdue());
+    return !is_converting() && is_covered(mode) && (state_ == GlockState::serving || !overdue());
   }
   bool try_grant(GlockMode mode);
   void grant(Request& request);

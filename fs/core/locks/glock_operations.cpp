@@ -14,7 +14,8 @@ constexpr GlockOperations kData{
     .noun = "the data of inode", .write = nullptr, .known_to_kernel = true, .deferred_is_local = true};
 constexpr GlockOperations kResourceGroup{.noun = "resource group", .invalidate = &GlockKeeper::invalidate_group};
 constexpr GlockOperations kIopen{.wanted = &GlockKeeper::iopen_wanted, .shared_holders_stay = true};
-constexpr GlockOperations kFreeze{.write = &GlockKeeper::write_everything, .changed_together = true};
+constexpr GlockOperations kFreeze{
+    .write = &GlockKeeper::write_everything, .shared_is_local = true, .changed_together = true};
 /// The grant itself is what the requesting node needs, so a hold time would be useless.
 constexpr GlockOperations kTotals{
     .write = &GlockKeeper::write_statfs, .changed_together = true, .has_hold_time = false};

@@ -46,6 +46,8 @@ struct GlockOperations {
   bool expects_changes = false;
   /// Deferred holders share it only within the node, which holds it in EX (fs/core/data/file_direct.h).
   bool deferred_is_local = false;
+  /// A shared holder excludes all other holders on this node, which keeps it deferred (Freezer::pause()).
+  bool shared_is_local = false;
   /// Shared holders are long-lived, so the node demotes to shared without waiting for them.
   bool shared_holders_stay = false;
   /// Many nodes change the protected state concurrently. It is written on every unlock, from any mode.

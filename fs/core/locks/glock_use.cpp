@@ -24,7 +24,7 @@ Duration HandOverTime::between_changes() const {
 
 bool GlockUse::is_compatible_with(GlockMode mode) const {
   CHECK_INVARIANT(mode != GlockMode::unlocked);
-  return exclusive_ == 0 && (shared_ == 0 || mode == GlockMode::shared) &&
+  return exclusive_ == 0 && (shared_ == 0 || (mode == GlockMode::shared && !operations_.shared_is_local)) &&
          (deferred_ == 0 || mode == GlockMode::deferred);
 }
 
@@ -46,8 +46,8 @@ void GlockUse::leave(GlockMode mode, Time now) {
 }
 
 bool GlockUse::is_covered_by(GlockMode node_mode) const {
-  return node_mode == GlockMode::exclusive || !is_held() ||
-         (node_mode != GlockMode::unlocked && is_compatible_with(node_mode));
+  if (node_mode == GlockMode::exclusive || !is_held()) return true;
+  return exclusive_ == 0 && node_mode == node_mode_for(shared_ != 0 ? GlockMode::shared : GlockMode::deferred);
 }
 
 bool GlockUse::is_held_beyond(GlockMode mode) const {

@@ -37,6 +37,7 @@ class GlockUse {
 
   /// The mode that the node needs for such a holder.
   GlockMode node_mode_for(GlockMode mode) const {
+    if (mode == GlockMode::shared && operations_.shared_is_local) return GlockMode::deferred;
     return mode == GlockMode::deferred && operations_.deferred_is_local ? GlockMode::exclusive : mode;
   }
   bool is_compatible_with(GlockMode mode) const;

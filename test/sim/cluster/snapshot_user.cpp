@@ -82,9 +82,10 @@ class SnapshotUser {
     const Result<> taken = co_await take_snapshot(*server_, host_.filesystem().freezer(), 10s);
     simulation_.trace.line(host_.name(), "snapshot", "{}", taken ? "is taken" : taken.error().describe());
     if (!taken && taken.error().code() != EBUSY) expect_excuse(taken.error());
-    // A node that was paused during its freeze may have been fenced since.
-    if (!taken || !host_.filesystem().glocks().lock_space().certain()) co_return;
+    if (!taken) co_return;
     cut_ = simulation_.disk.contents();
+    // A node that has stalled at the end of its cut may have been abandoned or fenced since.
+    if (const Result<> valid = co_await server_->confirm(); !valid) co_return expect_excuse(valid.error());
     co_await compare_until(executor_.now() + random_.between(500, 20'000) * 1ms);
   }
 
