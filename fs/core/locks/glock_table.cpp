@@ -170,10 +170,10 @@ std::vector<std::string> GlockTable::waiting() const {
     const bool is_wanted = glock->demote_ && name.type != GlockType::iopen;
     if (glock->queue_.empty() && !glock->is_converting() && !is_wanted) continue;
     lines.push_back(fmt::format(
-        "{}: type {} number {}, node has {}, {} holders, {}{}{}", glock->describe(), static_cast<int>(name.type),
+        "{}: type {} number {}, node has {}, {} holders{}{}{}", glock->describe(), static_cast<int>(name.type),
         name.number, kModes[static_cast<int>(glock->node_mode_)], glock->use_.describe(),
-        glock->queue_.empty() ? "" : "waited for, ", glock->is_converting() ? "changing, " : "",
-        glock->demote_ ? fmt::format("others leave {}", kModes[static_cast<int>(glock->demote_->to)]) : ""));
+        glock->queue_.empty() ? "" : ", has waiters", glock->is_converting() ? ", converting" : "",
+        glock->demote_ ? fmt::format(", demoting to {}", kModes[static_cast<int>(glock->demote_->to)]) : ""));
   }
   std::ranges::sort(lines);
   return lines;
