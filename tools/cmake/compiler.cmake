@@ -55,6 +55,10 @@ elseif(NOT CORRAL_PACKAGE)
   # anyway, and there GCC would follow libstdc++ with -Bdynamic, which gives programs that crash at their start.
   target_link_options(corral_options INTERFACE -static-libstdc++ -static-libgcc)
 endif()
+if(CORRAL_SANITIZE MATCHES address)
+  # The shared runtime intercepts its own calls of __tls_get_addr(), which takes an eighth of a simulation's time.
+  target_link_options(corral_options INTERFACE -static-libasan -static-libubsan)
+endif()
 if(CORRAL_SANITIZE MATCHES thread)
   # ThreadSanitizer ignores Asio's memory fences. That can add a false report, but cannot hide a race.
   target_compile_options(corral_options INTERFACE -Wno-tsan)
