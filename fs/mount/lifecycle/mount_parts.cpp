@@ -280,7 +280,8 @@ void MountParts::tell_own_event(const std::string& event, const std::string& det
 Task<void> MountParts::end_jobs(std::vector<Hit> hits, Certainty certainty) {
   if (hits.empty()) co_return;
   JobProcesses ended;
-  co_await helpers.run([&] { ended = corral::end_jobs(hits, certainty); });
+  const SeenProcesses killed_before = front->continuity().losses().writers().awaited();
+  co_await helpers.run([&] { ended = corral::end_jobs(hits, killed_before, certainty); });
   for (const JobProcess& member : ended.members)
     front->continuity().losses().writers().await(static_cast<std::uint32_t>(member.process), ended.seen_at);
   log_ended(ended, arguments.directory, log);

@@ -83,7 +83,10 @@ class CrashedMount {
     });
     // The abort also stops the mapped devices, which write to a volume that is no longer claimed.
     if (arguments_.node.maps_files || holders.wait_for(kLongestScan) != std::future_status::ready) supervisor_.abort();
-    const JobProcesses further = end_jobs(holders.get());
+    SeenProcesses killed;
+    for (const JobProcess& member : ended.members)
+      killed.emplace(member.process, ended.seen_at);
+    const JobProcesses further = end_jobs(holders.get(), killed);
     const auto add_new = [](const std::vector<JobProcess>& from, std::vector<JobProcess>& to) {
       for (const JobProcess& one : from)
         if (std::ranges::count(to, one.process, &JobProcess::process) == 0) to.push_back(one);

@@ -55,7 +55,7 @@ bool runs_script(const std::vector<std::string>& words) {
 /// One listing of /proc, and the members of jobs in it.
 class JobSearch {
  public:
-  explicit JobSearch(const std::vector<Hit>& hits) {
+  JobSearch(const std::vector<Hit>& hits, const SeenProcesses& killed_before) : killed_before_(killed_before) {
     for (const pid_t pid : list_processes()) {
       std::optional<ProcessIdentity> identity = identify_process(static_cast<std::uint32_t>(pid));
       if (!identity) continue;
@@ -142,6 +142,14 @@ class JobSearch {
     return std::any_of(begin, end, [this](const auto& child) { return !in_some_job_.contains(child.second); });
   }
 
+  /// The script has learnt of this kill, whereas a command that exited by itself has reported success.
+  bool was_killed_under_manager(const Job& job, std::size_t index) const {
+    const Job::Member& member = job.members[index];
+    const auto killed = killed_before_.find(member.process);
+    return killed != killed_before_.end() && killed->second >= member.seen_at && member.is_background &&
+           index + 1 < job.members.size() && manages_others(job.members[index + 1].process);
+  }
+
   /// Whether the job continues from a running member to its parent.
   bool includes_parent(const Process& process, const Job::Member& member, const Job::Member& parent) const {
     if (is_login_shell(process) || (member.is_background && manages_others(parent.process))) return false;
@@ -158,7 +166,10 @@ class JobSearch {
     for (bool continues = true; continues && count < job.members.size(); ++count) {
       const Job::Member& member = job.members[count];
       const Process* process = find_running(member);
-      if (process == nullptr) continue;
+      if (process == nullptr) {
+        continues = !was_killed_under_manager(job, count);
+        continue;
+      }
       if (count == 0 ? is_vital(*process) : is_bystander(*process)) break;
       if (count != 0 && member.session != 0 && (process->uid != job.uid || !job.may_share_cgroup(process->cgroup)))
         break;
@@ -234,6 +245,7 @@ class JobSearch {
     }
   }
 
+  const SeenProcesses& killed_before_;
   std::map<std::uint32_t, Process> processes_;
   std::multimap<std::uint32_t, std::uint32_t> children_;
   std::multimap<std::uint32_t, std::uint32_t> groups_;
@@ -289,20 +301,20 @@ std::string JobProcess::reason() const {
                      certainty == Certainty::known ? "lost" : "may have lost", lost);
 }
 
-JobProcesses find_job_processes(const std::vector<Hit>& hits) {
-  return hits.empty() ? JobProcesses() : JobSearch(hits).result();
+JobProcesses find_job_processes(const std::vector<Hit>& hits, const SeenProcesses& killed_before) {
+  return hits.empty() ? JobProcesses() : JobSearch(hits, killed_before).result();
 }
 
 /// All are stopped first. A script must not see its command die, and a child that is forked after the listing could not
 /// be found once its parent is dead.
-JobProcesses end_jobs(const std::vector<Hit>& hits, Certainty certainty) {
+JobProcesses end_jobs(const std::vector<Hit>& hits, const SeenProcesses& killed_before, Certainty certainty) {
   constexpr int kMostListings = 100;
   JobProcesses ended;
   std::map<pid_t, std::uint64_t> stopped;
   std::set<pid_t> ancestors;
   bool found_more = true;
   for (int listing = 0; found_more && listing < kMostListings; ++listing) {
-    JobProcesses found = find_job_processes(hits);
+    JobProcesses found = find_job_processes(hits, killed_before);
     found_more = false;
     for (const JobProcess& member : found.members) {
       if (!stopped.emplace(member.process, found.seen_at).second) continue;
@@ -326,7 +338,7 @@ JobProcesses end_jobs(const std::vector<Hit>& hits, Certainty certainty) {
   return ended;
 }
 
-std::vector<NamedProcess> still_running(const std::map<std::uint32_t, std::uint64_t>& processes) {
+std::vector<NamedProcess> still_running(const SeenProcesses& processes) {
   std::vector<NamedProcess> running;
   for (const auto& [process, seen_at] : processes)
     if (has_run_since(process, seen_at))

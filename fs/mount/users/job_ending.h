@@ -44,11 +44,15 @@ struct JobProcesses {
   std::uint64_t seen_at = 0;  ///< in clock ticks since the boot
 };
 
-JobProcesses find_job_processes(const std::vector<Hit>& hits);
-/// Sends SIGKILL to the members, and does not wait for their exit.
-JobProcesses end_jobs(const std::vector<Hit>& hits, Certainty certainty = Certainty::known);
+/// By PID, a time at which the process existed.
+using SeenProcesses = std::map<std::uint32_t, std::uint64_t>;
 
-/// The processes that still run, from their PIDs and a time at which each existed.
-std::vector<NamedProcess> still_running(const std::map<std::uint32_t, std::uint64_t>& processes);
+JobProcesses find_job_processes(const std::vector<Hit>& hits, const SeenProcesses& killed_before = {});
+/// Sends SIGKILL to the members, and does not wait for their exit. One loss may hit a job in several calls.
+/// `killed_before` has the victims of the earlier ones, so that their managers are spared again.
+JobProcesses end_jobs(const std::vector<Hit>& hits, const SeenProcesses& killed_before = {},
+                      Certainty certainty = Certainty::known);
+
+std::vector<NamedProcess> still_running(const SeenProcesses& processes);
 
 }  // namespace corral
