@@ -419,7 +419,7 @@ void prepare_return(CommandLine& line, Inheritance& inheritance, FileDescriptor 
   line.claim = inheritance.descriptor("claim");
   line.return_lock = ReturnLock::adopt(std::move(lock));
   line.crashed = crashed;
-  line.arguments.needs_network |= !crashed.kernel.utab_line.empty();
+  line.arguments.needs_network |= UtabEntry::needs_network(crashed.kernel.utab_line);
   const Result<FirstLook> look = take_first_look(line.arguments);
   if (!look)
     line.clustered = std::unexpected(look.error());

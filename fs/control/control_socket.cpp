@@ -28,6 +28,10 @@ std::string control_folder() {
   return own != nullptr ? std::string(own) + "/corral" : "/run/corral";
 }
 
+std::string ending_socket_path(dev_t mount) {
+  return fmt::format("{}/{}:{}-ending{}", control_folder(), major(mount), minor(mount), kControlSocketSuffix);
+}
+
 std::string control_socket_path(dev_t mount) {
   return fmt::format("{}/{}:{}{}", control_folder(), major(mount), minor(mount), kControlSocketSuffix);
 }
@@ -41,6 +45,10 @@ Result<std::unique_ptr<ControlSocket>> ControlSocket::listen(EventLoop& loop, st
           loop, std::move(listener),
           [self = socket.get()](StreamServer::Conversation& talk) { self->answer_line(talk); }, std::move(log)));
   return socket;
+}
+
+void ControlSocket::rename(std::string path) {
+  if (::rename(path_.c_str(), path.c_str()) == 0) path_ = std::move(path);
 }
 
 ControlSocket::~ControlSocket() {

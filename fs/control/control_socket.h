@@ -36,6 +36,8 @@ namespace corral {
 std::string control_folder();
 /// Of the mount with this device number.
 std::string control_socket_path(dev_t mount);
+/// The name of that socket while the mount process writes the volume for the last time.
+std::string ending_socket_path(dev_t mount);
 
 /// The name of the command that a request gives; empty where it gives none.
 std::string command_of(const nlohmann::json& request);
@@ -55,6 +57,7 @@ class ControlSocket {
   static Result<std::unique_ptr<ControlSocket>> listen(EventLoop& loop, std::string path, Answer answer, Logger log,
                                                        FileDescriptor inherited = FileDescriptor());
   int listener() const { return server_->listener(); }
+  void rename(std::string path);
   /// Removes the socket; clients are cut off. Answers that are still awaited are destroyed where they wait: the owner
   /// makes sure that this harms none of them.
   ~ControlSocket();

@@ -89,6 +89,13 @@ void FuseConnection::disconnect() {
   changed_.notify_all();
 }
 
+bool FuseConnection::release_superblock() {
+  if (context_.disconnected) return false;
+  if (!context_.control.holds_superblock()) return true;
+  context_.caches.context().spawn(context_.caches.close_descriptors());
+  return false;
+}
+
 Task<void> FuseConnection::ended() {
   while (!context_.disconnected)
     co_await changed_.wait();

@@ -46,6 +46,9 @@ class FuseConnection {
   /// Returns when the connection has ended and all requests have their replies.
   Task<void> ended();
   void finish();
+  /// Begins to close the server's descriptors on its own mount. True if there were none, and the kernel still has the
+  /// superblock: somebody else keeps it then.
+  bool release_superblock();
   /// The counters, as a JSON object.
   std::string statistics() const;
   BackgroundSlots& background_slots() { return slots_; }

@@ -1,6 +1,7 @@
 #include "tools/corral/unmount.h"
 
 #include <algorithm>
+#include <array>
 #include <cerrno>
 #include <csignal>
 #include <cstring>
@@ -18,14 +19,21 @@
 #include "base/mount_table.h"
 #include "base/process/child_call.h"
 #include "base/process/filesystem_users.h"
+#include "fs/control/control_socket.h"
 
 namespace corral {
 
 namespace {
 constexpr std::size_t kMostNamed = 5;
 
-bool is_same(const MountEntry& entry, const CorralMount& mount) {
-  return entry.is_corral() && entry.device == mount.number;
+bool is_same(const MountEntry& entry, dev_t mount) {
+  return entry.is_corral() && entry.device == mount;
+}
+
+std::vector<NamedProcess> processes_that_see(dev_t mount) {
+  return find_processes([mount](const ScannedProcess& other) {
+    return std::ranges::any_of(other.mounts(), [mount](const MountEntry& entry) { return is_same(entry, mount); });
+  });
 }
 
 /// Lists the first few: "process 17 (bash), process 18 (vi)".
@@ -78,7 +86,7 @@ namespace {
 std::string other_places(const CorralMount& mount) {
   std::vector<std::string> places;
   for (const MountEntry& other : read_mount_table())
-    if (is_same(other, mount)) places.push_back(other.directory);
+    if (is_same(other, mount.number)) places.push_back(other.directory);
   return fmt::format("{}", fmt::join(places, ", "));
 }
 }  // namespace
@@ -86,9 +94,7 @@ std::string other_places(const CorralMount& mount) {
 Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
   constexpr Duration kTimeToExit = std::chrono::seconds(3);
   const std::string places = other_places(mount);
-  const std::string holders = name_processes(find_processes([mount](const ScannedProcess& other) {
-    return std::ranges::any_of(other.mounts(), [&mount](const MountEntry& entry) { return is_same(entry, mount); });
-  }));
+  const std::string holders = name_processes(processes_that_see(mount.number));
   // A new mount may already have reused the device number. The old process then only has to exit.
   if (!holders.empty() && process && ends_within(process, std::min(limit, kTimeToExit))) return {};
   if (!places.empty())
@@ -107,6 +113,24 @@ Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, D
                 "mounted in another mount namespace; the node leaves the cluster when the process exits",
                 mount.directory, limit / std::chrono::seconds(1));
   return {};
+}
+
+/// Whoever drops the last reference to the superblock waits for the reply to DESTROY (fuse_conn_destroy() in
+/// fs/fuse/inode.c). That is the mount process, and not umount(2), if it had a descriptor on its own mount.
+void await_unmount(dev_t mount) {
+  using namespace std::chrono_literals;
+  const nlohmann::json request{{"command", "release-superblock"}};
+  for (auto pause = 2ms;; pause = std::min(2 * pause, 200ms)) {
+    Result<nlohmann::json> reply = ask_mount(control_socket_path(mount), request, 1s);
+    if (!reply && reply.error().code() == ENOENT) reply = ask_mount(ending_socket_path(mount), request, 1s);
+    if (reply && reply->value("released", true)) return;
+    // The other errors mean that the process is gone, or is of a release without this command.
+    constexpr std::array kAskAgain{ETIMEDOUT, EPROTO, ECONNRESET, EPIPE};
+    if (!reply && !std::ranges::contains(kAskAgain, reply.error().code())) return;
+    // While the volume is in use elsewhere, the process may never be without a descriptor.
+    if (!processes_that_see(mount).empty()) return;
+    std::this_thread::sleep_for(pause);
+  }
 }
 
 Result<> unmount_by_force(const FileDescriptor& process, const CorralMount& mount, Duration limit) {

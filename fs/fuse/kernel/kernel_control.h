@@ -133,6 +133,9 @@ class KernelControl {
   virtual Task<Result<>> read_ahead(Target /*target*/, std::uint64_t /*offset*/) { co_return fail(EOPNOTSUPP); }
   /// Returns when the closes that ~Descriptors() has started have ended.
   virtual Task<void> await_closes() { co_return; }
+  /// Whether a descriptor, a system call or its close has a reference to the superblock. The close of the last
+  /// reference returns only after the reply to DESTROY.
+  virtual bool holds_superblock() const { return false; }
 
   /// The first of these calls makes a mount, which needs a lock that sync(2) or syncfs(2) may hold. This lets the calls
   /// that are waiting for that lock continue.

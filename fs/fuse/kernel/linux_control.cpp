@@ -97,9 +97,13 @@ struct LinuxControl::Call {
 /// closed when no Descriptors and no call refer to it.
 struct LinuxControl::KeptFile {
   KeptFile(LinuxControl& control, Target the_target)
-      : target(the_target), abandons(control.abandons_), closer(control.closer_), changed(control.loop_.executor()) {}
+      : target(the_target),
+        abandons(control.abandons_),
+        closer(control.closer_),
+        superblock(control.superblock_),
+        changed(control.loop_.executor()) {}
   ~KeptFile() {
-    if (was_tried) closer.start([file = parked] { file->close(); });
+    if (was_tried) closer.start([file = parked, held = superblock] { file->close(); });
   }
   KeptFile(const KeptFile&) = delete;
   KeptFile& operator=(const KeptFile&) = delete;
@@ -114,6 +118,7 @@ struct LinuxControl::KeptFile {
   const Target target;
   const std::uint64_t abandons;
   HelperThreads& closer;
+  const std::shared_ptr<void> superblock;
   const std::shared_ptr<ParkedFile> parked = std::make_shared<ParkedFile>();
   /// The thread's ID while it is in the open, or else 0.
   const std::shared_ptr<std::atomic<std::uint32_t>> opener = std::make_shared<std::atomic<std::uint32_t>>(0);
@@ -167,7 +172,8 @@ Task<Result<T>> LinuxControl::run(HelperThreads& threads, std::uint64_t node, Fu
     if (const auto alive = observer.lock(); alive && node != 0) (*alive)(node, begins);
   };
   tell(true);
-  threads.start([&mailbox = mailbox_, call = call, result, function = std::move(function), tell]() mutable {
+  threads.start([&mailbox = mailbox_, call = call, result, function = std::move(function), tell,
+                 held = is_system_call ? superblock_ : nullptr]() mutable {
     FileDescriptor closed_later;
     *result = std::exchange(function, nullptr)(closed_later);
     mailbox.post([call = std::move(call), tell, is_done = !closed_later] {

@@ -62,6 +62,7 @@ class LinuxControl final : public KernelControl {
   Task<Result<>> pass_copies(Target target, std::uint64_t end) override;
   Task<Result<>> read_ahead(Target target, std::uint64_t offset) override;
   Task<void> await_closes() override;
+  bool holds_superblock() const override { return superblock_.use_count() > 1; }
   Task<Result<>> unblock_calls() override;
   bool is_calling() const override { return !calls_.empty(); }
   Origin origin(std::uint32_t thread) const override;
@@ -115,6 +116,8 @@ class LinuxControl final : public KernelControl {
   std::shared_ptr<OwnMount> mount_;  ///< null until reach_mount()
   std::shared_ptr<PageProbe> probe_;
   std::set<std::shared_ptr<Call>> calls_;
+  /// Each kept file and each system call has a copy until it has closed its descriptors, even if it was abandoned.
+  const std::shared_ptr<void> superblock_ = std::make_shared<char>();
   std::shared_ptr<CallObserver> observer_;
   const bool counts_pages_ = PageProbe::has_cachestat();
   bool reaches_mount_ = false;

@@ -197,6 +197,8 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (command_of(request) == "events") co_return nlohmann::json(events_.recent());
   if (command_of(request) == "waiting-events") co_return nlohmann::json(events_.waiting());
   if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
+  if (command_of(request) == "release-superblock")
+    co_return nlohmann::json{{"released", parts_.front->connection().release_superblock()}};
   if (command_of(request) == "options")
     co_return nlohmann::json{{"given", parts_.arguments.given}, {"saved", save_options(parts_.arguments)}};
   if (command_of(request) == "remounted") {
@@ -258,6 +260,10 @@ void MountConsole::begin_to_close() {
   report_.reset();
   closing_.set();
   beacon_.stop();
+}
+
+void MountConsole::retire(dev_t mount) {
+  if (control_) control_->rename(ending_socket_path(mount));
 }
 
 void MountConsole::close() {

@@ -95,6 +95,8 @@ class MountConsole {
 
   /// The mount is about to end. Running commands still get their replies.
   void begin_to_close();
+  /// Frees the socket's name for the next mount with this device number. Only umount.corral asks from now on.
+  void retire(dev_t mount);
   void close();
   /// Returns when the hooks have run for every event.
   Task<void> hooks_finished() { return hooks_.finished(); }

@@ -154,7 +154,10 @@ Result<> KernelMount::mount(int fuse_device, Request request, const Logger& log)
   if (mounted) remember_mount();
   if (mounted && dead && dead->source != (block_device_.empty() ? request_.source : shown_source_))
     UtabEntry::erase(dead->source, dead->directory);
-  if (mounted && !noted_) log.warning("systemd will not see the option _netdev: {}", noted_.error().describe());
+  if (mounted && !noted_)
+    log.warning("{}umount may return before the volume is written: {}",
+                request_.needs_network ? "systemd will not see the option _netdev, and " : "",
+                noted_.error().describe());
   return mounted;
 }
 
@@ -172,7 +175,7 @@ Result<> KernelMount::mount_under_own_name(const std::string& device, const std:
 Result<> KernelMount::mount_as_block_device(const std::string& device, const std::string& options,
                                             const DeviceAlias* alias) {
   shown_source_ = alias != nullptr ? alias->name() : device;
-  note_netdev(shown_source_);
+  write_utab(shown_source_);
   // The mount gets the number of its block device (set_bdev_super() in fs/super.c).
   struct stat status{};
   if (stat(device.c_str(), &status) != 0) return fail(errno, "{}: {}", device, strerror(errno));
@@ -212,13 +215,14 @@ Result<> KernelMount::mount_placeholder(const std::string& options, bool under_o
   return under_own_name ? mount_under_own_name(loop.path, options, log) : mount_as_block_device(loop.path, options);
 }
 
-/// With helper=corral, umount(8) runs umount.corral, which stops services and waits for applications at shutdown.
-void KernelMount::note_netdev(const std::string& source) {
-  if (request_.needs_network) noted_ = utab_.write(source, request_.directory, "_netdev,helper=corral");
+/// umount(8) drops its privileges before it runs a helper, so an ordinary user could not unmount through one.
+void KernelMount::write_utab(const std::string& source) {
+  if (request_.needs_network || !request_.users_unmount)
+    noted_ = utab_.write(source, request_.directory, request_.needs_network);
 }
 
 Result<> KernelMount::mount_plain(const std::string& options) {
-  note_netdev(request_.source);
+  write_utab(request_.source);
   return mount_source(request_.source, request_.directory, kPlainMountType, request_.flags, options,
                       request_.only_replaces);
 }

@@ -44,6 +44,7 @@ class KernelMount {
     bool claimed = false;
     VolumeIdentity volume{};
     bool needs_network = false;  ///< _netdev
+    bool users_unmount = false;  ///< the option `users`
     bool only_replaces = false;  ///< as for mount_in_place()
     bool may_write = false;      ///< a remount can lift MS_RDONLY
     std::string sync_device{};   ///< the path of the device of sync_device.h, if there is one
@@ -119,7 +120,7 @@ class KernelMount {
   Result<> mount_as_block_device(const std::string& device, const std::string& options,
                                  const DeviceAlias* alias = nullptr);
   Result<> mount_plain(const std::string& options);
-  void note_netdev(const std::string& source);
+  void write_utab(const std::string& source);
   void remember_mount();
   static Result<Unmounted> unmount_from(const std::string& place);
 
@@ -128,7 +129,7 @@ class KernelMount {
   FileDescriptor claim_;                   ///< on the block device, where the kernel's mount holds another one
   FileDescriptor control_listener_;
   UtabEntry utab_;
-  Result<> noted_;  ///< of the last note_netdev()
+  Result<> noted_;  ///< of the last write_utab()
   bool replaces_dead_mount_ = false;
   dev_t device_number_ = 0;
   std::string block_device_;

@@ -18,6 +18,8 @@
 namespace corral {
 
 namespace {
+constexpr std::string_view kLocalMark = ",local ";
+
 /// mangle() in lib/mangle.c of util-linux.
 std::string utab_field(const std::string& text) {
   std::string field;
@@ -81,12 +83,12 @@ Result<> rewrite_utab(const std::string& dropped, const std::string& added) {
 }
 }  // namespace
 
-Result<> UtabEntry::write(const std::string& source, const std::string& target, const std::string& options) {
+Result<> UtabEntry::write(const std::string& source, const std::string& target, bool needs_network) {
   remove();
   // A line for the same source and target was left by a mount that was killed.
   const std::string place = utab_place(source, target);
-  const std::string start = fmt::format("{}ATTRS=pid={} ", place, getpid());
-  TRY_VOID(rewrite_utab(place, fmt::format("{}OPTS={}\n", start, options)));
+  const std::string start = fmt::format("{}ATTRS=pid={}{}", place, getpid(), needs_network ? " " : kLocalMark);
+  TRY_VOID(rewrite_utab(place, fmt::format("{}OPTS={}helper=corral\n", start, needs_network ? "_netdev," : "")));
   written_ = start;
   return {};
 }
@@ -108,6 +110,10 @@ void UtabEntry::adopt(std::string line) {
   // The previous process may have written no spare.
   const std::string options = utab_options(written_);
   if (!options.empty()) std::ignore = rewrite_utab(written_, written_ + options + '\n');
+}
+
+bool UtabEntry::needs_network(const std::string& line) {
+  return !line.empty() && !line.ends_with(kLocalMark);
 }
 
 void UtabEntry::remove() {

@@ -5,6 +5,8 @@
 /// (mnt_table_merge_user_fs() in libmount/src/tab_parse.c). mount(8) writes the source that it was given, and the
 /// kernel often has another one: /dev/loopN or /dev/dm-N. So the mount writes a line with the kernel's source itself.
 ///
+/// The line also has helper=corral, without which umount(8) would not run umount.corral.
+///
 /// A remount replaces the options of the last line with its target, and so would drop helper=corral
 /// (update_modify_options() in libmount/src/tab_update.c). From util-linux 2.40 that happens even after a helper has
 /// done the remount. A spare line therefore follows the mount's line. It matches no mount, and takes that rewrite.
@@ -27,7 +29,7 @@ class UtabEntry {
 
   /// Replaces the line that this object wrote before. To be called before mount(2): systemd reads both tables as soon
   /// as the kernel's changes.
-  Result<> write(const std::string& source, const std::string& target, const std::string& options);
+  Result<> write(const std::string& source, const std::string& target, bool needs_network);
   /// Removes the line, unless umount(8) has.
   void remove();
   /// For the cover of a dead mount (dead_mount.h), whose line no process owns. Gives `new_source` the options of the
@@ -37,6 +39,8 @@ class UtabEntry {
   /// For a process that continues the mount.
   const std::string& line() const { return written_; }
   void adopt(std::string line);
+  /// Whether the line with this start has _netdev.
+  static bool needs_network(const std::string& line);
 
  private:
   std::string written_;  ///< the start of the line, up to the options; empty: there is none

@@ -101,6 +101,7 @@ KernelMount::Request MountParts::mount_request() const {
           .block_size = facts.block_size,
           .volume = volume,
           .needs_network = arguments.needs_network,
+          .users_unmount = arguments.users_unmount,
           .only_replaces = crashed_volume.has_value(),
           .may_write = !arguments.filesystem.read_only};
 }

@@ -56,6 +56,7 @@ Task<Result<>> MountService::serve(std::function<void()> ready) {
   Result<> unmounted = co_await unmount_volume();
   co_await mount_.maps.release_claim();
   mount_.kernel_mount.release_claim();
+  mount_.console.close();
   if (mount_.front) mount_.front->connection().finish();
   co_await mount_.leaving.join();
   co_await mount_.console.hooks_finished();
@@ -75,12 +76,12 @@ Task<Result<>> MountService::unmount_volume() {
   mount_.life->give_up();
   co_await rejoining_.join();
   co_await mount_.upgrade.finished();
-  // Running commands get their replies before the socket closes.
+  // Running commands get their replies before the socket loses its name.
   co_await mount_.console.detach();
   co_await mount_.services.end();
   co_await revoke_subleases(mount_.loop.executor(), mount_.helpers, mount_.kernel_mount.device_number(), mount_.log);
   co_await mount_.maps.close();
-  mount_.console.close();
+  mount_.console.retire(mount_.kernel_mount.device_number());
   if (mount_.life->is_mounted() && !mount_.life->loss())
     mount_.console.note_own_event("unmount", {}, nlohmann::json::object());
   co_await mount_.console.events().detach();

@@ -201,6 +201,7 @@ Result<bool> MountArguments::add_foreign_option(std::string_view name, std::stri
 
 Result<> MountArguments::add_option(std::string_view name, std::string_view value, bool has_value) {
   needs_network |= name == "_netdev";
+  users_unmount |= name == "users";
   if (name.starts_with("x-") || name.starts_with("X-") || std::ranges::contains(kForOthers, name)) return {};
   if (std::ranges::contains(kWithoutEffect, name)) {
     without_effect.emplace_back(name);

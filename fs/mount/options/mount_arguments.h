@@ -38,6 +38,7 @@ struct MountArguments {
   std::optional<unsigned long> remounted_flags;  ///< of the last remount
   bool remount = false;
   bool needs_network = false;   ///< _netdev
+  bool users_unmount = false;   ///< users
   bool for_filesystem = false;  ///< options beyond the generic ones of mount(2) were given
   bool writeback_cache = false;
   bool local_locks = false;  ///< fcntl(2) and flock(2) locks hold among this host's processes only

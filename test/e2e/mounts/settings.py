@@ -225,13 +225,9 @@ class MountedVolume(ClusterTest):
 
     def test_options_that_mount_does_not_pass_on_win(self):
         corral("config", "set", self.device, "mount-options", "vm,nosuid,nodev,noexec,sync")
-        root, helpers, fstab = (os.path.join(self.folder, name) for name in ("root", "sbin", "fstab"))
+        root, fstab = (os.path.join(self.folder, name) for name in ("root", "fstab"))
         os.mkdir(root)
-        os.mkdir(helpers)
-        for name in ("mount.corral", "mount.fuseblk.corral"):
-            os.symlink(tool("mount.corral"), os.path.join(helpers, name))
-        run("mount", "-t", "overlay", "-o", f"lowerdir={helpers}:/sbin", "overlay", "/sbin")
-        self.addCleanup(run, "umount", "-l", "/sbin")
+        support.install_helpers(self)
         self.addCleanup(run, "umount", "-l", root, check=False)
         write(fstab, f"{self.device} {root} corral defaults,addr=127.0.0.1,port={free_port()},suid,atime\n".encode())
 

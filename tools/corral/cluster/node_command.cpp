@@ -5,6 +5,7 @@
 #include <fmt/format.h>
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
+#include <sys/sysmacros.h>
 
 #include "dlm/cluster/net/address.h"
 #include "fs/control/reports/services.h"
@@ -277,6 +278,13 @@ void add_node_command(CLI::App& app, int& status) {
   leave_command->add_flag("--force", arguments->force, "If it is still in use after the timeout, leave all the same");
   with_timeout(leave_command);
   leave_command->callback([arguments, &status] { status = run_node_leave(*arguments); });
+  // For umount.corral, so it is in no help text.
+  command->add_subcommand("await-unmount")
+      ->group("")
+      ->add_option_function<std::pair<unsigned, unsigned>>(
+          "device", [](const auto& number) { await_unmount(makedev(number.first, number.second)); })
+      ->delimiter(':')
+      ->required();
   CLI::App* expel_command = command->add_subcommand("expel", "Fence a node and ban it from the cluster");
   with_target(expel_command);
   with_node(expel_command);
