@@ -119,6 +119,22 @@ void TreeNodes::keep_ahead(const TreeNode& node, std::uint32_t index) const {
     read_children(node, index + 1, farthest + kNodesKeptAhead);
 }
 
+void TreeNodes::read_ahead_towards(std::uint64_t block) const {
+  if (block >= shape_.reach().end) return;
+  for (Result<TreeNode> node = root(); node && !is_lowest(*node);) {
+    const std::uint32_t index = node->index_of(block);
+    if (node->pointers()[index] == 0) return;
+    const Result<BlockNo> number = pointer(*node, index);
+    if (!number) return;
+    BlockRef cached = volume_.cache.find(inode_.owner(), *number);
+    if (!cached) {
+      volume_.cache.read_ahead(inode_.owner(), std::span(&*number, 1), check_indirect);
+      return;
+    }
+    node = checked(*node, index, std::move(cached));
+  }
+}
+
 void TreeNodes::read_children(const TreeNode& node, std::uint32_t index, std::uint32_t end) const {
   const auto pointers = node.pointers();
   end = std::min(end, static_cast<std::uint32_t>(pointers.size()));

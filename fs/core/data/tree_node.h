@@ -94,6 +94,8 @@ class TreeNodes {
   /// For a reader of long stretches that is at this pointer of a node right above the lowest: reads ahead, so that the
   /// next children are in memory before the reader needs them.
   void keep_ahead(const TreeNode& node, std::uint32_t index) const;
+  /// Starts the read of the first node on the way to this block that is not in memory. An error shows when it is used.
+  void read_ahead_towards(std::uint64_t block) const;
   /// All existing nodes below the dinode on the way to the range's blocks; they stay in memory as long as they are
   /// held.
   Task<Result<std::vector<BlockRef>>> read_all(FileRange range) const;

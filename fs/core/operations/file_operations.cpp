@@ -11,6 +11,7 @@
 #include "fs/core/data/partial_blocks.h"
 #include "fs/core/data/read_windows.h"
 #include "fs/core/data/shared_tail.h"
+#include "fs/core/data/tree_node.h"
 #include "fs/core/file_maps.h"
 #include "fs/core/file_stamps.h"
 #include "fs/core/filesystem.h"
@@ -36,6 +37,18 @@ constexpr std::uint64_t kSeekStepNodes = 128;
 Task<void> commit_allocation(const Volume& volume, const BlockOwner& file) {
   if (volume.options.data == DataMode::ordered && file.contents_logged_in() > volume.journal->committed_set())
     static_cast<void>(co_await volume.journal->flush());
+}
+
+/// Allocating writes queue for the exclusive glock between those that share it, so each small group of sharers would
+/// wait for its own indirect blocks. A newcomer therefore joins the present sharers, only to start its read.
+Task<void> read_pointers_before_turn(Filesystem& filesystem, InodeRef inode, std::uint64_t offset) {
+  std::optional<GlockHolder> joined = inode->glock().try_join(GlockMode::deferred);
+  if (!joined) co_return;
+  Result<LockedInode> locked = co_await filesystem.inodes().read(std::move(inode), *std::move(joined));
+  if (!locked) co_return;
+  locked->keep_data_version();
+  if (locked->is_regular() && !locked->is_stuffed())
+    TreeNodes(filesystem.volume(), *locked).read_ahead_towards(offset / filesystem.volume().geometry.block_size());
 }
 
 /// True if the file needs no check under the exclusive glock. Mapped files are immutable.
@@ -313,6 +326,7 @@ Task<Result<std::size_t>> FileOperations::write(BlockNo inode, std::uint64_t off
 
 /// Returns nullopt if the write would change more than the file's data and timestamps.
 Task<Result<std::optional<std::size_t>>> FileOperations::write_concurrently(const InodeHold& inode, Write& write) {
+  if (inode.reference()->glock().contended()) co_await read_pointers_before_turn(fs_, inode.reference(), write.offset);
   CO_TRY(LockedInode locked, co_await inodes_.lock(inode, GlockMode::deferred));
   take_tail_copy(locked);
   windows_->writing(locked, write.offset, write.data.size());
