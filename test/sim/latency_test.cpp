@@ -376,6 +376,60 @@ TEST_CASE_METHOD(SlowCluster, "the parts of a direct write past EOF overlap, and
   check_volume();
 }
 
+TEST_CASE_METHOD(SlowCluster, "direct writes into a cold thin image read their indirect blocks together", "[latency]") {
+  constexpr std::uint64_t kDepth = 32;
+  constexpr std::uint64_t kRounds = 8;
+  constexpr std::uint64_t kSpacing = 2 * kMebibyte;
+  const BlockNo image = add_file("image", 4096);
+  for (std::uint64_t leaf = 1; leaf <= 3 * kDepth * kRounds; ++leaf)
+    must(write(first(), image, leaf * kSpacing, "x"));
+  const AlignedBuffer page(4096);
+  const auto guest = [&](std::uint64_t slot, std::uint64_t block) -> Task<void> {
+    for (std::uint64_t round = 0; round < kRounds; ++round) {
+      // A guest's requests do not arrive all at once.
+      co_await executor.sleep_for(random.between(1, 500) * 1us);
+      const std::uint64_t offset = (3 * ((round * kDepth) + slot) * kSpacing) + (block * page.size());
+      CHECK((co_await first().files.write(image, offset, page.span(), {.flags = O_DIRECT})).has_value());
+    }
+  };
+  const auto fill = [&](std::uint64_t block) {
+    std::vector<Task<void>> slots;
+    slots.reserve(kDepth);
+    for (std::uint64_t slot = 0; slot < kDepth; ++slot)
+      slots.push_back(guest(slot, block));
+    return trips([&] { together(std::move(slots)); });
+  };
+  // The bitmaps stay cached, and the other node's write takes the indirect blocks with the glock.
+  fill(1);
+  must(find(second(), root(), "image"));
+  must(write(second(), image, 0, "y"));
+  must(write(first(), image, 0, "z"));
+  must(first().sync());
+  CHECK(fill(2) <= 40);
+  unmount_all();
+  check_volume();
+}
+
+TEST_CASE_METHOD(SlowCluster, "a file that is overwritten again and again is not written each time", "[latency]") {
+  constexpr std::size_t kSize = 12 * kMebibyte;
+  const BlockNo file = add_file("matrix", kSize);
+  must(first().sync());
+  const std::string piece(65'536, 'y');
+  const auto overwrite = [&] {
+    for (std::size_t at = 0; at < kSize; at += piece.size())
+      must(write(first(), file, at, piece));
+  };
+  for (int i = 0; i < 3; ++i)
+    overwrite();
+  pass(500ms);
+  CHECK(nodes[0]->filesystem->data().dirty_bytes() == kSize);
+  must(first().files.fsync(file, true));
+  overwrite();
+  pass(500ms);
+  CHECK(nodes[0]->filesystem->data().dirty_bytes() < kSize / 2);
+  unmount_all();
+}
+
 TEST_CASE_METHOD(SlowCluster, "a copy reads several MiB at a time", "[latency]") {
   const BlockNo from = add_file("from", 16 * kMebibyte);
   const BlockNo to = add_file("to", 0);
@@ -505,6 +559,33 @@ TEST_CASE_METHOD(RecordWriter, "records that overwrite a recycled log are read a
   constexpr std::size_t kSqliteFrame = 24 + 4096;
   open(4 * kMebibyte);
   CHECK(reads_of_commits(32, 1000, kSqliteFrame) <= 20);
+  check_contents();
+}
+
+TEST_CASE_METHOD(RecordWriter, "overwrites with short gaps between them are read ahead", "[latency]") {
+  // HDF5 overwrites a column of a matrix through a buffer of 64 KiB.
+  constexpr std::size_t kSieve = 65'536;
+  constexpr std::size_t kStride = 72'000;
+  open(8 * kMebibyte);
+  const auto reads_of_column = [&](std::size_t column) {
+    reads->clear();
+    for (std::size_t at = 2048 + (8 * column); at + kSieve < expected.size(); at += kStride)
+      put(first(), at, kSieve);
+    return reads->size();
+  };
+  CHECK(reads_of_column(0) <= 30);
+  CHECK(reads_of_column(1) <= 30);
+  check_contents();
+}
+
+TEST_CASE_METHOD(RecordWriter, "a header keeps its copy when its record follows after a gap", "[latency]") {
+  open(kMebibyte);
+  for (int commit = 0; commit < 50; ++commit) {
+    put(first(), 0, 100);
+    put(first(), 5000, 100);
+    must(first().files.fsync(file, true));
+  }
+  CHECK(reads->size() <= 4);
   check_contents();
 }
 

@@ -292,6 +292,7 @@ Task<void> DirtyData::write(Choice choice) {
 
 Task<Result<>> DirtyData::write_back(FileRange range) {
   Use use(*this);
+  streamed_bytes_ = 0;
   if (!refused_) co_return co_await write_with_failed(range);
   // One chunk shows whether the pool is still full.
   const auto has_failed = [&](const auto& entry) {

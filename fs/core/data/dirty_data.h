@@ -184,6 +184,7 @@ class DirtyData final
   std::uint64_t waiting_bytes_ = 0;
   std::uint64_t counted_chunks_ = 0;    ///< its part of WriteOut::waiting_chunks_
   std::uint64_t stream_at_bytes_ = 0;   ///< waiting bytes at which WriteOut starts writing of this inode
+  std::uint64_t streamed_bytes_ = 0;    ///< started for that reason since the last write_back()
   std::optional<Error> error_;          ///< of the last write that failed
   std::optional<Error> ordered_error_;  ///< since write_ordered() began, of the last that a commit needs
   Signal changed_;                      ///< a write has ended

@@ -60,7 +60,7 @@ Task<Result<>> zero_in_memory(FileParts& parts, const LockedInode& inode, ByteRa
     co_return co_await patch.store(&transaction);
   }
   CO_TRY_VOID(co_await patch.store(nullptr));
-  parts.write_out.data_added(parts.write_out.of(inode.inode()));
+  parts.write_out.data_added(parts.write_out.of(inode.inode()), inode.size_bytes());
   co_return Result<>{};
 }
 

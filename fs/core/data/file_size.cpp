@@ -97,7 +97,7 @@ Task<Result<>> clear_behind_end(FileParts& parts, const LockedInode& inode) {
   CO_TRY(Transaction transaction,
          co_await parts.volume.journal->begin({.blocks = std::max(1u, tail->log_blocks()), .revokes = 0}));
   CO_TRY_VOID(co_await tail->store(&transaction));
-  if (DirtyData* dirty = inode.inode().dirty.get()) parts.write_out.data_added(*dirty);
+  if (DirtyData* dirty = inode.inode().dirty.get()) parts.write_out.data_added(*dirty, inode.size_bytes());
   co_return Result<>{};
 }
 

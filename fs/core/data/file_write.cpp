@@ -74,7 +74,7 @@ class FileWrite {
     } else {
       CO_TRY_VOID(co_await put_over(patch));
     }
-    if (DirtyData* dirty = inode_.inode().dirty.get()) parts_.write_out.data_added(*dirty);
+    if (DirtyData* dirty = inode_.inode().dirty.get()) parts_.write_out.data_added(*dirty, inode_.size_bytes());
     co_return patch.length();
   }
 

@@ -5,6 +5,7 @@
 
 #include "base/memory/aligned_buffer.h"
 #include "base/memory/memory_reserve.h"
+#include "fs/core/data/dirty_data.h"
 
 namespace corral {
 
@@ -33,7 +34,11 @@ Task<void> PartialBlocks::load_block(FileData& data, const LockedInode& file, st
                                      std::uint64_t ahead_bytes) {
   const std::uint64_t begin = block * block_size_;
   if (begin >= file.size_bytes()) co_return insert(block, {}, 0);
-  const std::uint64_t wanted = std::min(begin < unreadable_until_ ? 1 : 1 + ahead_bytes, file.size_bytes() - begin);
+  // Where the writer has been before, a readahead would fetch only the blocks that it skips, one at a time.
+  const DirtyData* dirty = file.inode().dirty.get();
+  if (begin < unreadable_until_ || (dirty != nullptr && dirty->piece(FileBlock(block), 1).bytes != nullptr))
+    ahead_bytes = 0;
+  const std::uint64_t wanted = std::min(1 + ahead_bytes, file.size_bytes() - begin);
   AlignedBuffer buffer((wanted + block_size_ - 1) / block_size_ * block_size_, false);
   const Result<std::size_t> length = co_await data.read(file, begin, buffer.span());
   if (!length) unreadable_until_ = std::max(unreadable_until_, begin + buffer.size());
@@ -42,7 +47,8 @@ Task<void> PartialBlocks::load_block(FileData& data, const LockedInode& file, st
 }
 
 Task<void> PartialBlocks::load(FileData& data, const LockedInode& file, std::uint64_t offset, std::size_t length) {
-  if (offset != next_) sequential_bytes_ = 0;
+  // A writer of columns or of every few records leaves short gaps.
+  if (offset < next_ || offset - next_ > kLongestShortWrite) sequential_bytes_ = 0;
   if (length == 0 || file.is_stuffed() || file.is_journaled_data()) co_return;
   const std::uint64_t ahead =
       length > kLongestShortWrite ? 0 : std::min(kOverwriteAheadGrowth * sequential_bytes_, kMostOverwriteAhead);
@@ -53,9 +59,11 @@ Task<void> PartialBlocks::load(FileData& data, const LockedInode& file, std::uin
 
 void PartialBlocks::written(std::uint64_t offset, std::span<const std::byte> bytes) {
   const std::uint64_t end = offset + bytes.size();
-  const bool is_sequential = std::exchange(next_, end) == offset;
-  sequential_bytes_ += bytes.size();
-  auto place = blocks_.lower_bound(offset / block_size_);
+  // A short run with gaps may be a header and its record, and that writer comes back.
+  const bool is_sequential = next_ == offset || (next_ < offset && sequential_bytes_ >= kMostOverwriteAhead);
+  auto place = blocks_.lower_bound((is_sequential ? next_ : offset) / block_size_);
+  sequential_bytes_ += end - (sequential_bytes_ != 0 ? next_ : offset);
+  next_ = end;
   while (place != blocks_.end() && place->first * block_size_ < end) {
     const std::uint64_t begin = place->first * block_size_;
     // A sequential writer does not come back to a block that it has passed.

@@ -36,7 +36,7 @@ class PartialBlocks {
   std::uint64_t version_ = 0;
   std::map<std::uint64_t, std::vector<std::byte>> blocks_;
   std::uint64_t next_ = 0;              ///< where the last write ended
-  std::uint64_t sequential_bytes_ = 0;  ///< written in sequence up to there
+  std::uint64_t sequential_bytes_ = 0;  ///< written in sequence up to there, with the short gaps
   std::uint64_t unreadable_until_ = 0;  ///< the end of a readahead that has failed
 };
 

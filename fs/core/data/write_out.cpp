@@ -214,12 +214,14 @@ void WriteOut::start_all() {
     dirty->start({});
 }
 
-void WriteOut::data_added(DirtyData& dirty) {
+void WriteOut::data_added(DirtyData& dirty, std::uint64_t file_bytes) {
   DirtyData::Use use(dirty);
   if (dirty.waiting_bytes() < kStreamBytes) dirty.stream_at_bytes_ = kStreamBytes;
-  if (dirty.waiting_bytes() >= dirty.stream_at_bytes_) {
+  if (dirty.waiting_bytes() >= dirty.stream_at_bytes_ && dirty.streamed_bytes_ <= file_bytes) {
+    const std::uint64_t waited = dirty.waiting_bytes();
     dirty.start({.only_full = true});
     if (dirty.waiting_bytes() >= kStreamBytes / 2) dirty.start({});
+    dirty.streamed_bytes_ += waited - dirty.waiting_bytes();
     dirty.stream_at_bytes_ = dirty.waiting_bytes() + kStreamBytes;
   }
   relieve();

@@ -2,6 +2,8 @@
 ///
 /// Background writing begins for an inode with a long stretch of finished chunks, for the oldest inodes when half the
 /// limit is reached or there are very many of them, and for what has grown old. At the limit, writers wait.
+/// An inode that has streamed more bytes than it has is being overwritten again and again, so it streams no more until
+/// somebody waits for its data.
 /// The limit is the memory for dirty data, or what the disk writes in a few seconds (write_rate.h), whichever is less.
 ///
 /// A commit waits for the new data of all files, and each allocating write to a stamped file, such as a VM's image,
@@ -48,7 +50,7 @@ class WriteOut {
   /// Waits while this file has more dirty data than the disk writes in a fraction of a second.
   Task<void> catch_up(DirtyData& dirty);
   /// To be called after data was added: begins background writing where it is due.
-  void data_added(DirtyData& dirty);
+  void data_added(DirtyData& dirty, std::uint64_t file_bytes);
   /// See FileData::note_stamp().
   void note_stamp(Inode& inode);
   /// Writes what is dirty now, of all inodes; the first error.
