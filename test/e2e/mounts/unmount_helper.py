@@ -49,8 +49,8 @@ class Helper(ClusterTest):
             unmap()
             # As systemd runs it. Without -c, umount(8) would first wait for a GETATTR.
             umount = subprocess.Popen(["umount", "-c", self.node.root], stderr=subprocess.PIPE)
-            children = lambda: run("pgrep", "-aP", str(umount.pid), check=False).stdout  # noqa: E731
-            wait_until(lambda: "await-unmount" in children(), "umount(2) returns early")
+            wait_until(lambda: run("pgrep", "-fP", str(umount.pid), "await-unmount", check=False).stdout,
+                       "umount(2) returns early")
             self.assertRaises(subprocess.TimeoutExpired, umount.wait, 3)
         finally:
             os.kill(server, signal.SIGCONT)
@@ -70,6 +70,18 @@ class Helper(ClusterTest):
         run("mount", "--bind", self.node.root, bind)
         self.addCleanup(run, "umount", bind)
         self.assertEqual(run("umount", self.node.root).stderr, "")
+
+    def test_a_mount_that_users_may_unmount_has_no_helper(self):
+        """umount(8) would run the helper without its privileges."""
+        def options(root):
+            return run("findmnt", "--mtab", "-no", "OPTIONS", root).stdout.strip().split(",")
+
+        volume = support.Volume()
+        self.addCleanup(volume.remove)
+        volume.mount("-o", "users")
+        self.assertNotIn("helper=corral", options(volume.root))
+        self.assertIn("helper=corral", options(self.node.root))
+        self.assertNotIn("_netdev", options(self.node.root))
 
     def test_returns_beside_a_detached_mount_that_is_in_no_table(self):
         write(self.node.path("mapped"), bytes(mmap.PAGESIZE))
