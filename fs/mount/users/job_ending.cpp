@@ -142,12 +142,9 @@ class JobSearch {
     return std::any_of(begin, end, [this](const auto& child) { return !in_some_job_.contains(child.second); });
   }
 
-  /// The script has learnt of this kill, whereas a command that exited by itself has reported success.
-  bool was_killed_under_manager(const Job& job, std::size_t index) const {
-    const Job::Member& member = job.members[index];
+  bool was_killed(const Job::Member& member) const {
     const auto killed = killed_before_.find(member.process);
-    return killed != killed_before_.end() && killed->second >= member.seen_at && member.is_background &&
-           index + 1 < job.members.size() && manages_others(job.members[index + 1].process);
+    return killed != killed_before_.end() && killed->second >= member.seen_at;
   }
 
   /// Whether the job continues from a running member to its parent.
@@ -167,7 +164,8 @@ class JobSearch {
       const Job::Member& member = job.members[count];
       const Process* process = find_running(member);
       if (process == nullptr) {
-        continues = !was_killed_under_manager(job, count);
+        // The search that killed it has decided about its ancestors, while it could still look at the process.
+        continues = !was_killed(member);
         continue;
       }
       if (count == 0 ? is_vital(*process) : is_bystander(*process)) break;
