@@ -389,7 +389,8 @@ TEST_CASE_METHOD(SlowCluster, "direct writes into a cold thin image read their i
       // A guest's requests do not arrive all at once.
       co_await executor.sleep_for(random.between(1, 500) * 1us);
       const std::uint64_t offset = (3 * ((round * kDepth) + slot) * kSpacing) + (block * page.size());
-      CHECK((co_await first().files.write(image, offset, page.span(), {.flags = O_DIRECT})).has_value());
+      const auto written = co_await first().files.write(image, offset, page.span(), {.flags = O_DIRECT});
+      CHECK(written.has_value());
     }
   };
   const auto fill = [&](std::uint64_t block) {
