@@ -215,7 +215,8 @@ class Remount(unittest.TestCase):
         self.assertIn("_netdev", run("findmnt", "--mtab", "-no", "OPTIONS", "-M", self.root).stdout)
         self.volume.mount()
         with open("/run/mount/utab") as utab:
-            self.assertNotIn(self.root, utab.read())
+            lines = [line for line in utab if f" TARGET={self.root} " in line and not line.startswith("SRC=spare:")]
+        self.assertEqual([line.split()[-1] for line in lines], ["OPTS=helper=corral"], "only the new mount's line")
         self.assert_back_and_unmount()
 
     def test_symlink_and_trailing_slash(self):
