@@ -23,8 +23,8 @@ FileDescriptor process_of(const CorralMount& mount);
 Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit);
 
 /// After umount(2): returns when the volume is written, or when something other than its mount process keeps it
-/// mounted. Like umount(2), it has no time limit.
-void await_unmount(dev_t mount);
+/// mounted. Like umount(2), it has no time limit. It fails if the process dies meanwhile, or cannot be asked.
+Result<> await_unmount(dev_t mount);
 
 /// Unmounts whatever it takes, for a host that shuts down. Waits up to `limit` for the users of the mount to go, then
 /// has the mount's process detach it, write everything and leave the cluster, and waits up to `limit` for that.

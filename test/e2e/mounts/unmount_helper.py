@@ -36,7 +36,8 @@ class Helper(ClusterTest):
         support.install_helpers(self)
         self.node, self.other = self.mount_all()
 
-    def test_waits_when_the_mount_process_has_the_last_reference(self):
+    def unmount_beside_stopped_process(self):
+        """Returns umount(8), which waits, and the mount process, which has the last reference."""
         write(self.node.path("mapped"), bytes(mmap.PAGESIZE), sync=True)
         unmap = map_without_descriptor(self.node.path("mapped"))
         # The mount process opens the file to write the page back, and keeps it until it reads the RELEASE.
@@ -52,8 +53,20 @@ class Helper(ClusterTest):
             wait_until(lambda: run("pgrep", "-fP", str(umount.pid), "await-unmount", check=False).stdout,
                        "umount(2) returns early")
             self.assertRaises(subprocess.TimeoutExpired, umount.wait, 3)
-        finally:
+        except BaseException:
             os.kill(server, signal.SIGCONT)
+            raise
+        return umount, server
+
+    def test_fails_when_the_mount_process_dies_before_it_has_written_the_volume(self):
+        umount, _ = self.unmount_beside_stopped_process()
+        self.node.end()
+        self.assertIn(b"unsynced changes may be lost", umount.communicate()[1])
+        self.assertNotEqual(umount.returncode, 0)
+
+    def test_waits_when_the_mount_process_has_the_last_reference(self):
+        umount, server = self.unmount_beside_stopped_process()
+        os.kill(server, signal.SIGCONT)
         self.assertEqual((umount.communicate()[1], umount.returncode), (b"", 0))
         self.assertNotIn("dirty", run(tool("corral"), "journals", "list", self.image).stdout)
         self.other.start()

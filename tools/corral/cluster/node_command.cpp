@@ -281,8 +281,12 @@ void add_node_command(CLI::App& app, int& status) {
   // For umount.corral, so it is in no help text.
   command->add_subcommand("await-unmount")
       ->group("")
-      ->add_option_function<std::pair<unsigned, unsigned>>(
-          "device", [](const auto& number) { await_unmount(makedev(number.first, number.second)); })
+      ->add_option_function<std::pair<unsigned, unsigned>>("device",
+                                                           [&status](const auto& number) {
+                                                             const Result<> written =
+                                                                 await_unmount(makedev(number.first, number.second));
+                                                             status = written ? 0 : report_failure(written.error());
+                                                           })
       ->delimiter(':')
       ->required();
   CLI::App* expel_command = command->add_subcommand("expel", "Fence a node and ban it from the cluster");
