@@ -29,6 +29,10 @@ std::size_t used_bytes(std::span<const std::byte> block) {
   return end;
 }
 
+bool fails_seal(const Block& block, BlockCheck check) {
+  return check != accept_data && is_failed(ondisk::seal_of(block.bytes(), block.number()));
+}
+
 Task<void> complete_fill(Task<Result<>> fill, std::shared_ptr<Completion<Result<>>> filled) {
   filled->set(co_await fill);
 }
@@ -208,6 +212,15 @@ Task<Result<BlockRef>> BlockCache::read(BlockOwner& owner, BlockNo number, Block
   }
 }
 
+/// A fault in the structure goes first, because its message says more.
+Task<Result<>> BlockCache::check_failing(Block& block, BlockCheck check_block) {
+  CO_TRY(const bool is_damaged,
+         co_await has_damaged_seal(device_, block.number_, block.bytes_->buffer.span(), is_current_epoch));
+  CO_TRY_VOID(check_block(block.bytes(), block.number_, geometry_));
+  if (is_damaged) co_return std::unexpected(ondisk::seal_error(block.bytes(), block.number_));
+  co_return Result<>{};
+}
+
 Task<Result<>> BlockCache::fill(BlockRef block, BlockCheck check_block) {
   const BlockOwner& owner = *block->owner_;
   if (block->number_.value >= device_.geometry().size_bytes >> geometry_.block_shift()) {
@@ -217,7 +230,10 @@ Task<Result<>> BlockCache::fill(BlockRef block, BlockCheck check_block) {
   }
   block->reading_ = true;
   Result<> result = co_await read_volume_block(device_, block->number_.value, block->bytes_->buffer.span());
-  if (result) result = check_block(block->bytes(), block->number_, geometry_);
+  if (result && fails_seal(*block, check_block))
+    result = co_await check_failing(*block, check_block);
+  else if (result)
+    result = check_block(block->bytes(), block->number_, geometry_);
   block->reading_ = false;
   if (block->owner_ == nullptr) {
     // Taken for something else while it was read; the owner may be gone.
@@ -265,9 +281,12 @@ Task<void> BlockCache::fill_run(std::vector<BlockRef> blocks, BlockCheck check_b
     spans.push_back(block->bytes_->buffer.span());
   Result<> result = co_await device_.background().read(geometry_.offset_bytes(blocks.front()->number_), spans);
   for (const BlockRef& block : blocks) {
-    block->reading_ = false;
     // An error is not reported here: a later read() of the block meets it again and reports it.
-    if (result && check_block(block->bytes(), block->number_, geometry_)) {
+    bool is_valid = result && check_block(block->bytes(), block->number_, geometry_);
+    if (is_valid && fails_seal(*block, check_block))
+      is_valid = (co_await check_failing(*block, check_block)).has_value();
+    block->reading_ = false;
+    if (is_valid) {
       block->valid_ = true;
       block->checked_by_ = check_block;
     } else if (block->owner_ != nullptr) {

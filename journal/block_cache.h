@@ -32,6 +32,7 @@
 #include "base/strong.h"
 #include "journal/block_buffer.h"
 #include "journal/live_blocks.h"
+#include "journal/seal_damage.h"
 
 namespace corral {
 
@@ -134,7 +135,7 @@ class BlockOwner {
 /// Checks a block when it comes from the device (ondisk::check_dinode and its like); an error is of kind corrupt and
 /// names the block.
 using BlockCheck = Result<> (*)(std::span<const std::byte>, BlockNo, const ondisk::Geometry&);
-/// For blocks of data, of which nothing can be wrong by itself.
+/// For blocks of data, of which nothing can be wrong by itself. With any other check, the seal is verified too.
 inline Result<> accept_data(std::span<const std::byte>, BlockNo, const ondisk::Geometry&) {
   return {};
 }
@@ -181,6 +182,9 @@ class BlockCache {
   /// Waits for reads ahead that are under way; before the cache is destroyed.
   Task<void> quiesce();
 
+  /// Asked when a block's seal is broken.
+  IsCurrentEpoch is_current_epoch = [](ondisk::Epoch) -> Task<Result<bool>> { co_return true; };
+
   const ondisk::Geometry& geometry() const { return geometry_; }
   Device& device() { return device_; }
   std::uint64_t cached_bytes() const {
@@ -214,6 +218,7 @@ class BlockCache {
   void unpack(Block& block);
   void leave_unused(Block& block);
   Result<> check(Block& block, const BlockOwner& owner, BlockCheck check) const;
+  Task<Result<>> check_failing(Block& block, BlockCheck check);
   Task<Result<>> fill(BlockRef block, BlockCheck check);
   Task<void> fill_run(std::vector<BlockRef> blocks, BlockCheck check);
 

@@ -66,6 +66,8 @@ Task<Result<>> load(JournalAccess journal, std::uint32_t tail, Batch& batch, Log
       std::memcpy(into.data(), chunk.bytes.data() + std::size_t{block.log_offset - chunk_offset} * block_size,
                   block_size);
       if (block.escaped) view<be32>(into) = kMagic;
+      if (block.flaw != LoggedBlock::Flaw::flipped_bit) continue;
+      if (const std::optional<std::size_t> bit = find_flipped_bit(into, block.place)) flip_bit(into, *bit);
     }
   }
   co_return Result<>();

@@ -22,7 +22,8 @@ Journal::Journal(Executor& executor, BlockCache& cache, JournalMap map, Options 
            {.journal = options_.id,
             .inode = options_.inode,
             .head = options_.head_block,
-            .sequence = options_.next_sequence}),
+            .sequence = options_.next_sequence,
+            .lineage = options_.lineage}),
       write_back_(executor, cache),
       running_(executor),
       begin_turn_(executor),
@@ -187,8 +188,12 @@ Task<Journal::Commit> Journal::set_aside(Refused refused) {
   Commit commit;
   commit.set = changes.set;
   commit.revokes = std::move(changes.revokes);
+  const ondisk::Epoch epoch = options_.epoch();
+  log_.set_epoch(epoch);
   for (BlockRef& block : changes.blocks) {
     if (block == nullptr) continue;
+    CHECK_INVARIANT(block->bytes_->use_count() == 1);
+    if (!block->journaled_data_) ondisk::seal(block->bytes_->buffer.span(), block->number(), epoch);
     block->pinned_ = false;
     ++block->logging_;
     commit.states.push_back({block, block->bytes_, block->journaled_data_});

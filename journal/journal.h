@@ -2,7 +2,8 @@
 ///
 /// Life of a change: begin() reserves log space; Transaction::modify() changes blocks in memory; the transaction ends
 /// when its object is destroyed. All transactions that ended since the last flush commit together with the next one:
-///   1. no new transaction starts until the open ones have ended; the states of all changed blocks are set aside;
+///   1. no new transaction starts until the open ones have ended; the states of all changed blocks are sealed and set
+///   aside;
 ///   2. ordered file data that the transactions point to is written;
 ///   3. the log blocks (descriptors, block states, revokes) are written;
 ///   4. the device is flushed, then the log header is written through: now the set is committed.
@@ -98,11 +99,14 @@ class Journal {
     BlockNo inode;                 ///< block of the journal's dinode
     std::uint32_t head_block = 0;  ///< journal block at which the next flush begins
     std::uint64_t next_sequence = 1;
+    std::uint32_t lineage = kLostLineage;                 ///< of the newest header
     Duration commit_interval = std::chrono::seconds(30);  ///< longest time a change stays uncommitted (commit=)
     /// New transactions wait while a replay would read more log blocks than this, however large the journal is.
     std::uint32_t most_replayed_blocks = UINT32_MAX;
     /// Asked at every flush, when no transaction is open.
     std::function<LogHeaderExtras()> header_extras;
+    /// Asked at every flush: the epoch with which its metadata blocks are sealed.
+    std::function<ondisk::Epoch()> epoch = [] { return ondisk::Epoch(); };
     /// Told when the journal fails.
     std::function<void(const Error&)> on_failure;
     /// Told after every commit, when committed_set() has moved; must not wait.

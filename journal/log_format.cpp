@@ -62,6 +62,12 @@ class LogImage {
     }
   }
 
+  /// The log's own blocks are complete only now.
+  void seal(std::uint32_t start, std::uint32_t journal_blocks) {
+    for (const auto& [index, block] : appended_)
+      seal_log_block(block, static_cast<std::uint32_t>((start + index) % journal_blocks));
+  }
+
   const std::vector<WriteSpan>& blocks() const { return blocks_; }
 
  private:
@@ -97,6 +103,7 @@ class LogImage {
     return own_.back().span();
   }
   std::span<std::byte> append(std::span<std::byte> block) {
+    appended_.emplace_back(blocks_.size(), block);
     blocks_.push_back(block);
     return block;
   }
@@ -121,6 +128,7 @@ class LogImage {
   const Geometry& geometry_;
   std::vector<AlignedBuffer> own_;
   std::vector<WriteSpan> blocks_;
+  std::vector<std::pair<std::size_t, std::span<std::byte>>> appended_;  ///< each with its index in blocks_
 };
 
 Task<void> write_run(Device& device, std::uint64_t offset_bytes, std::span<const WriteSpan> spans, Result<>& result) {
@@ -148,6 +156,7 @@ Task<Result<>> write_log_blocks(Executor& executor, Device& device, const Geomet
   image.add_states(data, true);
   image.add_states(metadata, false);
   image.add_revokes(revokes);
+  image.seal(start, map.size_blocks());
 
   Result<> result;
   Scope writes(executor);
@@ -164,10 +173,16 @@ Task<Result<>> write_log_blocks(Executor& executor, Device& device, const Geomet
   co_return result;
 }
 
+void seal_log_block(std::span<std::byte> block, std::uint32_t journal_block) {
+  seal(block, BlockNo(journal_block), kFirstEpoch);
+}
+
 AlignedBuffer encode_log_header(const Geometry& geometry, const JournalMap& map, const LogHeaderFields& fields) {
   AlignedBuffer buffer(geometry.block_size());
   auto& header = view<LogHeader>(buffer.span());
   header.header.set(MetaType::log_header);
+  header.header.epoch = fields.mark.epoch.value;
+  header.header.checksum = fields.mark.lineage;
   header.header.jid = fields.journal.value;
   header.sequence = fields.sequence;
   header.flags = fields.flags;

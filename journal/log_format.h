@@ -10,6 +10,7 @@
 #include "base/clock.h"
 #include "base/disk/device.h"
 #include "base/memory/aligned_buffer.h"
+#include "base/ondisk/seal.h"
 #include "base/result.h"
 #include "journal/block_cache.h"
 #include "journal/journal_map.h"
@@ -42,6 +43,16 @@ struct LogHeaderExtras {
   std::int64_t local_dinodes = 0;
 };
 
+/// The lineage of a journal that has lost all its headers.
+inline constexpr std::uint32_t kLostLineage = ondisk::kFirstLineage + 1;
+
+/// What a program that seals adds to each log header. Other programs write zeros there.
+struct LogMark {
+  /// Each header passes it on to the next. An unmarked header starts a new lineage, which is its own checksum.
+  std::uint32_t lineage = kLostLineage;
+  ondisk::Epoch epoch{};  ///< with which the writer was sealing, for its successor after an upgrade
+};
+
 /// A log header's varying fields.
 struct LogHeaderFields {
   JournalId journal;
@@ -52,7 +63,12 @@ struct LogHeaderFields {
   std::uint32_t block = 0;  ///< journal block at which it is written
   WallTime time;
   LogHeaderExtras extras;
+  LogMark mark;
 };
+
+/// Seals a descriptor, or a further block of revokes. Its address is its block in the journal. No older program changes
+/// a log, so the epoch does not matter.
+void seal_log_block(std::span<std::byte> block, std::uint32_t journal_block);
 
 /// The header's block, checksums included.
 AlignedBuffer encode_log_header(const ondisk::Geometry& geometry, const JournalMap& map, const LogHeaderFields& fields);

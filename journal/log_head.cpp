@@ -13,6 +13,16 @@ using namespace ondisk;
 
 namespace {
 
+bool is_marked(const LogHeader& header) {
+  return header.header.checksum != 0;
+}
+
+LogMark mark_of(const LogHeader& header) {
+  if (is_marked(header)) return {.lineage = header.header.checksum, .epoch = Epoch(header.header.epoch)};
+  // Together they cover the sequence number and the time.
+  return {.lineage = std::max(header.hash ^ header.crc, kLostLineage + 1)};
+}
+
 /// The header in a journal block, if there is a complete one.
 std::optional<JournalHead> header_in(std::span<const std::byte> block, std::uint32_t journal_block) {
   // Most blocks are no headers: the cheap test first.
@@ -28,7 +38,9 @@ std::optional<JournalHead> header_in(std::span<const std::byte> block, std::uint
                      .extras = {BlockNo(header.statfs_addr), BlockNo(header.quota_addr),
                                 static_cast<std::int64_t>(header.local_total.value()),
                                 static_cast<std::int64_t>(header.local_free.value()),
-                                static_cast<std::int64_t>(header.local_dinodes.value())}};
+                                static_cast<std::int64_t>(header.local_dinodes.value())},
+                     .mark = mark_of(header),
+                     .is_marked = is_marked(header)};
 }
 
 class HeadSearch {
@@ -100,13 +112,14 @@ class HeadSearch {
 
 }  // namespace
 
-Task<Result<bool>> follows_header(JournalAccess journal, LogPosition position) {
-  if (position.block >= journal.map.size_blocks()) co_return false;
+Task<Result<std::optional<JournalHead>>> header_before(JournalAccess journal, LogPosition position) {
+  if (position.block >= journal.map.size_blocks()) co_return std::nullopt;
   const std::uint32_t block = journal.forward(position.block, journal.map.size_blocks() - 1);
   AlignedBuffer buffer(journal.geometry.block_size(), false);
   CO_TRY_VOID(co_await journal.read(block, buffer.span()));
   const std::optional<JournalHead> header = header_in(buffer.span(), block);
-  co_return header.has_value() && header->sequence + 1 == position.sequence;
+  if (!header || header->sequence + 1 != position.sequence) co_return std::nullopt;
+  co_return header;
 }
 
 Task<Result<JournalHead>> find_head(JournalAccess journal) {

@@ -2,6 +2,7 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 
 #include "base/async/task.h"
 #include "base/clock.h"
@@ -22,6 +23,9 @@ struct JournalHead {
   std::uint32_t tail = 0;   ///< journal block at which replay begins
   WallTime time;
   LogHeaderExtras extras;
+  LogMark mark;
+  /// A program that seals has written it, and so the whole active log.
+  bool is_marked = false;
 
   /// True if there is nothing to replay: all that was committed is in its place.
   bool clean() const { return !found || (flags & ondisk::kLogHeadUnmount) != 0; }
@@ -36,8 +40,8 @@ struct LogPosition {
   std::uint64_t sequence = 0;  ///< of the next header
 };
 
-/// Whether the block before the position holds the header that precedes it.
-Task<Result<bool>> follows_header(JournalAccess journal, LogPosition position);
+/// The header that precedes the position, if the block before the position holds it.
+Task<Result<std::optional<JournalHead>>> header_before(JournalAccess journal, LogPosition position);
 
 /// Halves the journal until the head is known, which takes a few short reads however large it is: the sequence numbers
 /// rise from block 0 up to the head, and behind it lies the previous round. A header that is damaged or was not written

@@ -29,7 +29,8 @@ LogScan::LogScan(const Geometry& geometry, const JournalHead& head, std::uint32_
     : geometry_(geometry),
       tail_(head.tail),
       journal_blocks_(journal_blocks),
-      active_(head.block >= head.tail ? head.block - head.tail : journal_blocks - head.tail + head.block) {
+      active_(head.block >= head.tail ? head.block - head.tail : journal_blocks - head.tail + head.block),
+      is_marked_(head.is_marked) {
   CHECK_INVARIANT(head.tail < journal_blocks && head.block < journal_blocks);
 }
 
@@ -44,8 +45,33 @@ Result<> LogScan::add(std::span<const std::byte> block) {
     --left_;
     return continue_descriptor(block, here);
   }
-  if (has_meta_type(block, MetaType::log_header)) return check_log_header(block, FileBlock(journal_block(here)));
-  return begin_descriptor(block, here);
+  // One flipped bit turns a descriptor's type into that of a header.
+  if (has_meta_type(block, MetaType::log_header) && !find_flipped_bit(block, BlockNo(journal_block(here))))
+    return check_log_header(block, FileBlock(journal_block(here)));
+  TRY(const auto descriptor, verified(block, here));
+  return begin_descriptor(descriptor, here);
+}
+
+/// For the log's own blocks. The result is valid until the next call.
+Result<std::span<const std::byte>> LogScan::verified(std::span<const std::byte> block, std::uint32_t here) {
+  const BlockNo address(journal_block(here));
+  if (!is_marked_ || seal_of(block, address) == Seal::intact) return block;
+  const std::optional<std::size_t> bit = find_flipped_bit(block, address);
+  if (!bit) return fail_corrupt("journal block {}: a log descriptor or its revokes fail their checksum", address.value);
+  corrected_.assign(block.begin(), block.end());
+  flip_bit(corrected_, *bit);
+  ++plan_.flipped_bits;
+  return corrected_;
+}
+
+LoggedBlock::Flaw LogScan::flaw_of(std::span<const std::byte> state, BlockNo place) {
+  const Seal seal = is_marked_ ? seal_of(state, place) : Seal::none;
+  if (seal == Seal::broken && find_flipped_bit(state, place)) {
+    ++plan_.flipped_bits;
+    return LoggedBlock::Flaw::flipped_bit;
+  }
+  if (view<MetaHeader>(state).magic != kMagic) return LoggedBlock::Flaw::no_magic;
+  return is_failed(seal) ? LoggedBlock::Flaw::failed_seal : LoggedBlock::Flaw::none;
 }
 
 Result<> LogScan::begin_descriptor(std::span<const std::byte> block, std::uint32_t here) {
@@ -90,13 +116,16 @@ Result<> LogScan::continue_descriptor(std::span<const std::byte> block, std::uin
   switch (inside_) {
     case Inside::metadata:
       // Whether it matters is known when all revokes are.
-      plan_.blocks[item_++].intact = view<MetaHeader>(block).magic == kMagic;
+      plan_.blocks[item_].flaw = flaw_of(block, plan_.blocks[item_].place);
+      ++item_;
       --items_left_;
       break;
-    case Inside::revokes:
-      TRY_VOID(check_meta_header(block, BlockNo(journal_block(here)), MetaType::log_block));
-      take_revokes(block, sizeof(MetaHeader), here);
+    case Inside::revokes: {
+      TRY(const auto revokes, verified(block, here));
+      TRY_VOID(check_meta_header(revokes, BlockNo(journal_block(here)), MetaType::log_block));
+      take_revokes(revokes, sizeof(MetaHeader), here);
       break;
+    }
     case Inside::journaled_data:
     case Inside::skipped:
       break;
@@ -157,7 +186,10 @@ Result<> LogScan::check_places(const WritableBlocks& writable) const {
           "journal block {}: logged for block {}, which is outside the volume or belongs to the superblock or a "
           "journal",
           journal_block(block.log_offset), block.place.value);
-    if (!block.intact)
+    if (block.flaw == LoggedBlock::Flaw::failed_seal && block.fate == LoggedBlock::Fate::write)
+      return fail_corrupt("journal block {}: logged as metadata block {} but fails its checksum",
+                          journal_block(block.log_offset), block.place.value);
+    if (block.flaw == LoggedBlock::Flaw::no_magic)
       return fail_corrupt("journal block {}: logged as metadata block {} but without the magic number",
                           journal_block(block.log_offset), block.place.value);
   }

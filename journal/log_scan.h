@@ -3,6 +3,8 @@
 /// Pure: no I/O, bytes in, plan or error out. Every byte is checked before it is used; a log that contradicts itself is
 /// a corruption (the volume must not be mounted, fsck is to decide), as for the kernel. Memory: 16 bytes for each
 /// logged block and 24 for each different revoke, which the journal's size bounds.
+///
+/// The seals of a marked log are verified. A single flipped bit is corrected, because no fsck repairs inside a log.
 #pragma once
 
 #include <cstdint>
@@ -25,12 +27,13 @@ struct LoggedBlock {
     superseded,  ///< a newer state follows in the log
     revoked,     ///< a later revoke says that the block was freed (or handed to another node) since
   };
+  enum class Flaw : std::uint8_t { none, flipped_bit, no_magic, failed_seal };
   BlockNo place;             ///< block of the device that it belongs to
   std::uint32_t log_offset;  ///< blocks from the log's tail
   Fate fate = Fate::write;
   bool journaled_data = false;  ///< file data, not metadata
   bool escaped = false;         ///< its first word, equal to the magic number, was zeroed in the log
-  bool intact = true;           ///< false: metadata without the magic number
+  Flaw flaw = Flaw::none;       ///< of metadata
 };
 
 /// All that the log holds, in order of place, then of log position.
@@ -41,6 +44,7 @@ struct LogPlan {
   std::uint64_t written_blocks = 0;       ///< different places among them
   std::uint64_t revokes = 0;              ///< different blocks named by revokes
   std::uint64_t unknown_descriptors = 0;  ///< of types that we do not know, skipped
+  std::uint64_t flipped_bits = 0;
 };
 
 /// The blocks that a replay may write: those of the volume behind the superblock and in no journal.
@@ -79,6 +83,8 @@ class LogScan {
   enum class Inside { skipped, metadata, journaled_data, revokes };
 
   std::uint32_t journal_block(std::uint32_t log_offset) const;
+  Result<std::span<const std::byte>> verified(std::span<const std::byte> block, std::uint32_t here);
+  LoggedBlock::Flaw flaw_of(std::span<const std::byte> state, BlockNo place);
   Result<> begin_descriptor(std::span<const std::byte> block, std::uint32_t here);
   Result<> continue_descriptor(std::span<const std::byte> block, std::uint32_t here);
   void take_revokes(std::span<const std::byte> block, std::size_t header_bytes, std::uint32_t here);
@@ -90,6 +96,8 @@ class LogScan {
   std::uint32_t tail_;
   std::uint32_t journal_blocks_;
   std::uint32_t active_;
+  bool is_marked_;
+  std::vector<std::byte> corrected_;
   std::uint32_t next_ = 0;  ///< log offset of the block to come
   Inside inside_ = Inside::skipped;
   std::uint32_t left_ = 0;        ///< blocks of the current descriptor to come

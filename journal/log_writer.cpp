@@ -13,7 +13,8 @@ LogWriter::LogWriter(Executor& executor, Device& device, const ondisk::Geometry&
       inode_(start.inode),
       head_(start.head),
       sequence_(start.sequence),
-      tail_{.block = start.head} {
+      tail_{.block = start.head},
+      mark_{.lineage = start.lineage} {
   CHECK_INVARIANT(head_ < map_.size_blocks());
 }
 
@@ -36,7 +37,8 @@ Task<Result<>> LogWriter::write_header(std::uint32_t log_blocks, Tail tail, std:
                                                   .tail = tail.block,
                                                   .block = block,
                                                   .time = executor_.clock().wall(),
-                                                  .extras = extras});
+                                                  .extras = extras,
+                                                  .mark = mark_});
   CO_TRY_VOID(
       co_await device_.write(geometry_.offset_bytes(map_.block_at(block)), header.span(), WriteMode::write_through));
   head_ = (block + 1) % map_.size_blocks();

@@ -21,6 +21,7 @@ class LogWriter {
     BlockNo inode;           ///< block of the journal's dinode
     std::uint32_t head = 0;  ///< journal block of the next set
     std::uint64_t sequence = 1;
+    std::uint32_t lineage = kLostLineage;
   };
   LogWriter(Executor& executor, Device& device, const ondisk::Geometry& geometry, JournalMap map, Start start);
 
@@ -35,6 +36,8 @@ class LogWriter {
   };
   const Tail& tail() const { return tail_; }
 
+  /// For the marks of the next headers.
+  void set_epoch(ondisk::Epoch epoch) { mark_.epoch = epoch; }
   /// Writes a set's blocks and revokes at the head, without a flush.
   Task<Result<>> write_set(std::span<const LoggedState> states, std::span<const BlockNo> revokes);
   /// Writes the commit header, write-through, after a set of that many blocks, and advances the head.
@@ -53,6 +56,7 @@ class LogWriter {
   std::uint32_t head_;
   std::uint64_t sequence_;
   Tail tail_;
+  LogMark mark_;
 };
 
 }  // namespace corral

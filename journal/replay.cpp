@@ -23,6 +23,7 @@ constexpr std::uint32_t kSmallestJournalBlocks = 16;
 struct LogEnd {
   std::uint32_t block;
   std::uint64_t sequence;
+  LogMark mark;
 };
 
 Task<Result<>> write_header(const ReplayJob& job, LogEnd& end, std::uint32_t flags) {
@@ -34,7 +35,8 @@ Task<Result<>> write_header(const ReplayJob& job, LogEnd& end, std::uint32_t fla
                                                   .tail = 0,
                                                   .block = end.block,
                                                   .time = job.journal.executor.clock().wall(),
-                                                  .extras = {}});
+                                                  .extras = {},
+                                                  .mark = end.mark});
   CO_TRY_VOID(
       co_await job.journal.device.write(job.journal.offset_bytes(end.block), header.span(), WriteMode::write_through));
   end.block = job.journal.forward(end.block, 1);
@@ -64,9 +66,11 @@ Task<Result<>> believe_head(const ReplayJob& job, const LogHeaderExtras& head) {
   const auto free = static_cast<std::uint64_t>(head.local_free);
   const auto dinodes = static_cast<std::uint64_t>(head.local_dinodes);
   if (counts.total == total && counts.free == free && counts.dinodes == dinodes) co_return Result<>();
+  const std::uint32_t syndrome = seal_syndrome(local->span());
   counts.total = total;
   counts.free = free;
   counts.dinodes = dinodes;
+  set_seal_syndrome(local->span(), syndrome);
   co_return co_await job.journal.device.write(job.journal.geometry.offset_bytes(job.local_statfs),
                                               std::as_const(*local).span(), WriteMode::cached);
 }
@@ -82,7 +86,7 @@ Task<Result<>> check_order(const ReplayJob& job, std::uint64_t written) {
 
 /// The header behind everything that was found, which leaves the log empty.
 Task<Result<>> end_log(const ReplayJob& job, ReplayReport& report) {
-  LogEnd end{report.next_block, report.next_sequence};
+  LogEnd end{report.next_block, report.next_sequence, report.head.mark};
   const std::uint32_t work_left = job.afterwards == JournalEnd::done ? 0 : kLogHeadFlushFreeze;
   // As in Journal::end_log(), the log stays empty if either copy is damaged.
   for (int copy = 0; copy < 2; ++copy)
@@ -137,6 +141,8 @@ Task<Result<ReplayReport>> look_and_replay(const ReplayJob& job) {
   report.times.scan = scanned - head_found;
   if (report.plan.unknown_descriptors > 0)
     job.log.warning("jid={}: Skipped {} log descriptors of unknown type", id, report.plan.unknown_descriptors);
+  if (report.plan.flipped_bits > 0)
+    job.log.warning("jid={}: Corrected {} flipped bits in the log; check the storage", id, report.plan.flipped_bits);
   if (!job.dry_run) {
     if (job.before_writing) CO_TRY_VOID(co_await job.before_writing());
     CO_TRY_VOID(co_await write_volume(job, report));

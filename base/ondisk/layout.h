@@ -98,9 +98,11 @@ static_assert(sizeof(InodeIdentity) == 16);
 struct MetaHeader {
   be32 magic;
   be32 type;
-  be64 reserved0;
+  // Corral's own, in __pad0: base/ondisk/seal.h. A log header has a LogMark here (journal/log_format.h).
+  be32 epoch;
+  be32 checksum;
   be32 format;
-  be32 jid;
+  be32 jid;  ///< GFS2 only writes it, and a seal keeps the block's address here
 
   MetaType meta_type() const { return static_cast<MetaType>(type.value()); }
   void set(MetaType new_type) {

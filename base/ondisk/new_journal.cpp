@@ -2,6 +2,7 @@
 
 #include "base/ondisk/checksum.h"
 #include "base/ondisk/layout.h"
+#include "base/ondisk/seal.h"
 
 namespace corral::ondisk {
 
@@ -10,6 +11,7 @@ void fill_new_journal_block(std::span<std::byte> block, const NodeDinodes& node,
                             WallTime now) {
   auto& header = view<LogHeader>(block);
   header.header.set(MetaType::log_header);
+  header.header.checksum = kFirstLineage;
   header.sequence = place;
   header.flags = kLogHeadUnmount | kLogHeadUserspace;
   header.block_number = static_cast<std::uint32_t>(place);

@@ -28,6 +28,12 @@ std::string fsid(const ondisk::SuperblockInfo& superblock, const MountOptions& o
   return fmt::format("fsid={}.{}: ", table.empty() ? "corral" : table, journal.value);
 }
 
+EpochWatch::Options epoch_options(const Filesystem::Environment& environment, const MountOptions& options) {
+  const bool writes = !options.read_only && !options.spectator;
+  return {.own = writes ? std::optional(environment.journal) : std::nullopt,
+          .is_shared = environment.lock_space != nullptr || options.spectator};
+}
+
 void add_journal(const JournalMap& map, SystemExtents& system) {
   for (const JournalMap::Extent& extent : map.extents())
     system.add(extent.start, extent.length);
@@ -48,6 +54,8 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
       options_(std::move(options)),
       superblock_(std::move(superblock)),
       device_(environment_.executor, environment_.device),
+      epoch_(environment_.executor, device_, epoch_options(environment_, options_),
+             Logger(environment_.log, fsid(superblock_, options_, environment_.journal))),
       cache_(environment_.executor, device_, superblock_.geometry, options_.metadata_bytes()),
       glocks_(environment_.executor, environment_.lock_space),
       volume_{.executor = environment_.executor,
@@ -69,6 +77,8 @@ Filesystem::Filesystem(Environment environment, MountOptions options, ondisk::Su
   glocks_.set_idle_limit_bytes(options_.metadata_bytes() / 2);
   rename_glock_ = glocks_.get(GlockType::nondisk, kRenameGlock);
   volume_.on_withdraw = [this](const Error& reason) { withdrawn(reason); };
+  volume_.epoch = [this] { return epoch_.for_sealing(); };
+  cache_.is_current_epoch = [this](ondisk::Epoch in_seal) { return epoch_.is_current(in_seal); };
   inodes_ = std::make_unique<InodeTable>(volume_);
   allocator_ = std::make_unique<Allocator>(volume_);
   tree_ = std::make_unique<MetadataTree>(volume_, *allocator_);
@@ -147,6 +157,8 @@ Task<Result<>> Filesystem::open() {
     allocator_->on_unlinked_found = [this](std::span<const BlockNo> found) { reclaimer_->found(found); };
     CO_TRY(const GlockHolder changing, co_await freezer_->enter());
     CO_TRY_VOID(co_await journal_->show_use());
+    // After an upgrade the epoch is the predecessor's, which may have been old.
+    if (!epoch_.for_sealing() || environment_.handover) epoch_.settle();
     // Applications are paused during an upgrade, and the statfs counters can wait.
     if (replayed.work_left && !environment_.handover) co_await recovery_work_->merge_deltas_of_dead_nodes();
     recovery_work_->begin(replayed.work_left);
@@ -181,6 +193,7 @@ Task<Result<Filesystem::Replayed>> Filesystem::replay_journals() {
   if (!environment_.first_mounter) how.only = environment_.journal;
   if (!options_.read_only) how.own = environment_.journal;
   how.on_mapped = [this](const JournalMap& map) { add_journal(map, volume_.system_extents); };
+  how.on_epoch = [this](VolumeEpoch epoch) { epoch_.set(epoch); };
   if (glocks_.clustered()) CO_TRY_VOID(co_await add_cluster_area(reader, volume_.system_extents));
   CO_TRY(std::vector<OfflineReplay> replays, co_await replay_offline(environment_.executor, reader, how, volume_.log));
   for (OfflineReplay& replay : replays) {
@@ -207,10 +220,11 @@ Task<Result<OfflineReplay>> Filesystem::continue_journal() {
   CO_TRY(std::vector<OfflineJournal> journals, co_await find_journals(environment_.executor, reader));
   if (environment_.journal.value >= journals.size()) co_return fail(ESTALE);
   OfflineReplay own{.journal = journals[environment_.journal.value], .report = {}};
-  CO_TRY(
-      const bool follows,
-      co_await follows_header({environment_.executor, environment_.device, reader.geometry(), own.journal.map}, log));
-  if (!follows) co_return fail(ESTALE);
+  CO_TRY(const std::optional<JournalHead> head,
+         co_await header_before({environment_.executor, environment_.device, reader.geometry(), own.journal.map}, log));
+  if (!head || !own.journal.broken_seals.empty()) co_return fail(ESTALE);
+  epoch_.set({.value = head->mark.epoch});
+  own.report.head = *head;
   own.report.next_block = log.block;
   own.report.next_sequence = log.sequence;
   if (glocks_.clustered()) CO_TRY_VOID(co_await add_cluster_area(reader, volume_.system_extents));
@@ -233,6 +247,8 @@ void Filesystem::open_journal(const OfflineReplay& own) {
   options.inode = own.journal.inode;
   options.head_block = own.report.next_block;
   options.next_sequence = own.report.next_sequence;
+  options.lineage = own.report.head.mark.lineage;
+  options.epoch = volume_.epoch;
   options.commit_interval = options_.commit_interval;
   if (glocks_.clustered()) options.most_replayed_blocks = kMostReplayedBlocks;
   options.header_extras = [this] { return allocator_->header_extras(); };
@@ -392,6 +408,7 @@ Task<void> Filesystem::abandon_mount() {
   co_await allocator_->close();
   // The allocator may have started further readahead, whose buffers go with the cache.
   co_await cache_.quiesce();
+  co_await epoch_.end();
   root_ = nullptr;
   volume_.journal = nullptr;
   journal_ = nullptr;

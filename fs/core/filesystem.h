@@ -17,6 +17,7 @@
 #include "fs/core/attributes/extended_attributes.h"
 #include "fs/core/data/file_data.h"
 #include "fs/core/data/metadata_tree.h"
+#include "fs/core/epoch_watch.h"
 #include "fs/core/inode.h"
 #include "fs/core/locks/freezer.h"
 #include "fs/core/mount_options.h"
@@ -102,6 +103,7 @@ class Filesystem {
   Directories& directories() { return *directories_; }
   FileData& data() { return *data_; }
   ExtendedAttributes& attributes() { return *attributes_; }
+  EpochWatch& epoch() { return epoch_; }
   Freezer& freezer() { return *freezer_; }
   InodeTable& inodes() { return *inodes_; }
   InodesAhead& ahead() { return *ahead_; }
@@ -142,6 +144,7 @@ class Filesystem {
   MountOptions options_;
   ondisk::SuperblockInfo superblock_;
   FlushSaver device_;
+  EpochWatch epoch_;  ///< outlives the reads of the cache
   BlockCache cache_;
   GlockTable glocks_;
   std::unique_ptr<GlockKeeper> keeper_;

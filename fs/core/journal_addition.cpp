@@ -187,8 +187,10 @@ Task<Result<>> JournalAddition::make_node(std::uint64_t number, std::uint64_t jo
   CO_TRY_VOID(co_await write(journal, [&](std::span<std::byte> block, std::uint64_t place, BlockNo address) {
     fill_new_journal_block(block, node, place, address, now);
   }));
-  CO_TRY_VOID(co_await write(
-      quota_change, [](std::span<std::byte> block, std::uint64_t, BlockNo) { fill_new_quota_change_block(block); }));
+  CO_TRY_VOID(co_await write(quota_change, [this](std::span<std::byte> block, std::uint64_t, BlockNo address) {
+    fill_new_quota_change_block(block);
+    seal(block, address, volume_.epoch());
+  }));
   const auto name = [number](Directory& directory, const char* what, const InodeRef& inode) {
     directory.names.push_back({fmt::format("{}{}", what, number), {inode->address(), inode->formal_number(), DT_REG}});
   };

@@ -44,7 +44,7 @@ Task<Result<LockedInode>> lock_system_inode(Volume& volume, InodeRef inode, Gloc
 Task<Result<>> read_system_file(Volume& volume, MetadataTree& tree, const LockedInode& inode,
                                 const SystemFileSink& sink) {
   const std::uint64_t size = inode.size_bytes();
-  if (inode.is_stuffed()) co_return sink(inode.bytes().subspan(sizeof(ondisk::Dinode), size));
+  if (inode.is_stuffed()) co_return sink(inode.bytes().subspan(sizeof(ondisk::Dinode), size), inode.address());
   const ondisk::Geometry& geometry = volume.geometry;
   AlignedBuffer buffer(kPieceBytes, false);
   for (FileBlock at; at.value < geometry.blocks_for(size);) {
@@ -56,7 +56,7 @@ Task<Result<>> read_system_file(Volume& volume, MetadataTree& tree, const Locked
     const auto piece = buffer.span().first(blocks << geometry.block_shift());
     CO_TRY_VOID(co_await volume.device.read(geometry.offset_bytes(run.start), piece));
     const std::uint64_t left = size - (at.value << geometry.block_shift());
-    CO_TRY_VOID(sink(piece.first(std::min<std::uint64_t>(left, piece.size()))));
+    CO_TRY_VOID(sink(piece.first(std::min<std::uint64_t>(left, piece.size())), run.start));
     at += blocks;
   }
   co_return Result<>{};

@@ -20,9 +20,9 @@ Task<Result<LockedInode>> lock_system_inode(Volume& volume, InodeRef inode, Gloc
 Task<bool> is_to_be_had(Executor& executor, Glock& glock);
 
 /// Reads the file from its start, past the block cache and in large pieces; for contents that do not change meanwhile.
-/// `sink` gets them in order, each piece but the last a multiple of the block size; its error ends the reading. A hole
-/// is a corrupt error.
-using SystemFileSink = std::function<Result<>(std::span<const std::byte>)>;
+/// `sink` gets them in order, each piece but the last a multiple of the block size, and with its address; its error
+/// ends the reading. A hole is a corrupt error.
+using SystemFileSink = std::function<Result<>(std::span<const std::byte>, BlockNo)>;
 Task<Result<>> read_system_file(Volume& volume, MetadataTree& tree, const LockedInode& inode,
                                 const SystemFileSink& sink);
 

@@ -54,6 +54,8 @@ struct Volume {
   std::function<void(const Error&)> on_withdraw;
   DamageReports damage{};
   SystemExtents system_extents{};
+  /// The epoch for blocks that are written past the journal.
+  std::function<ondisk::Epoch()> epoch = [] { return ondisk::Epoch(); };
 
   bool writable() const { return journal != nullptr && !withdrawn; }
   /// Metadata can no longer be trusted or written: stop all writing, fail what follows with EIO, say why. Idempotent.

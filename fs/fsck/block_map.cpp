@@ -24,6 +24,11 @@ BlockMap::BlockMap(std::vector<Group> groups) : groups_(std::move(groups)) {
   uses_ = TwoBitMap(size_);
 }
 
+const Group* BlockMap::group_with_header(BlockNo block) const {
+  const auto behind = std::ranges::upper_bound(groups_, block, {}, &Group::addr);
+  return behind != groups_.begin() && block < (behind - 1)->data0 ? &*(behind - 1) : nullptr;
+}
+
 const Group* BlockMap::find(BlockNo block) const {
   auto within = [block](const Group& group) { return block >= group.data0 && block < group.end(); };
   if (last_found_ < groups_.size() && within(groups_[last_found_])) return &groups_[last_found_];

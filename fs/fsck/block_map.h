@@ -67,6 +67,8 @@ class BlockMap {
   std::uint64_t size() const { return size_; }
   /// False for what is no data block of a group.
   bool contains(BlockNo block) const { return find(block) != nullptr; }
+  /// The group whose header or bitmap the block is, or null.
+  const Group* group_with_header(BlockNo block) const;
 
   /// The states on the disk, which load_states() brings (group_states.h): four as they stand in one byte of the bitmap;
   /// `index` is a multiple of 4.

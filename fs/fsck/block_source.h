@@ -36,8 +36,10 @@ class BlockSource {
       : geometry(shape), blocks(device_bytes >> shape.block_shift()) {}
   virtual ~BlockSource() = default;
 
-  /// Any block within the volume (checked).
+  /// Any block within the volume (checked), as metadata. One that was written for another address reads as zeros.
   virtual Task<Result<BlockBytes>> read(BlockNo block) = 0;
+  /// Copies a block of file data, whatever it looks like.
+  virtual Task<Result<>> copy_data(BlockNo from, BlockNo to) = 0;
   /// It will be read soon, and by itself.
   virtual void expect(BlockNo) {}
   /// Later reads see the change. The disk does not, until the repairs are committed.

@@ -5,6 +5,7 @@
 #include "fs/fsck/bad_sector_pass.h"
 #include "fs/fsck/cluster_area_pass.h"
 #include "fs/fsck/damage_pass.h"
+#include "fs/fsck/dinode_mend.h"
 #include "fs/fsck/directory_pass.h"
 #include "fs/fsck/directory_rebuild.h"
 #include "fs/fsck/duplicate_pass.h"
@@ -12,9 +13,11 @@
 #include "fs/fsck/inode_pass.h"
 #include "fs/fsck/journal_pass.h"
 #include "fs/fsck/link_pass.h"
+#include "fs/fsck/seal_pass.h"
 #include "fs/fsck/superblock_pass.h"
 #include "fs/fsck/system_pass.h"
 #include "fs/fsck/totals_pass.h"
+#include "journal/offline/volume_epoch.h"
 #include "journal/offline/volume_size.h"
 
 namespace corral::fsck {
@@ -77,7 +80,16 @@ class Check {
   Task<Result<CheckReport>> run();
 
  private:
+  struct FoundJournals {
+    std::vector<OfflineJournal> sound;
+    bool all_named = true;
+  };
   Task<Result<>> passes();
+  Task<Result<std::optional<FoundJournals>>> look_at_system_files();
+  Task<Result<>> restore_flips_of(ondisk::Geometry geometry, ondisk::Epoch epoch);
+  Task<Result<FlipTrial>> try_flips(ondisk::Geometry geometry, FlipView::Choose is_restored);
+  void open_volume(const ondisk::Superblock& superblock, const JournalOutcome& journals, bool has_all_heads);
+  Task<Result<>> finish_seals();
   Task<Result<>> check_size();
   Task<Result<>> verify_superblock(const ondisk::Superblock& superblock);
   Task<Result<>> find_nameless_journals(const ondisk::Superblock& superblock, std::vector<OfflineJournal>& journals);
@@ -92,6 +104,7 @@ class Check {
   std::optional<Volume> volume_;  ///< once there is a superblock
   std::vector<BadRange> to_rewrite_;
   bool replayed_ = false;
+  bool restores_flips_ = true;  ///< only once, and not in a trial
   CheckReport report_;
 };
 
@@ -129,15 +142,101 @@ Task<Result<>> Check::verify_superblock(const ondisk::Superblock& superblock) {
   co_return Result<>{};
 }
 
+/// A check of the volume as it is now, of which nothing is told or kept.
+Task<Result<FlipTrial>> Check::try_flips(ondisk::Geometry geometry, FlipView::Choose is_restored) {
+  FlipTrial trial;
+  Findings findings([&trial](const Finding& finding) {
+    // A dirty journal is no fault.
+    if (finding.kind != Kind::checksum && finding.kind != Kind::journal)
+      trial.faults.emplace(finding.kind, finding.block);
+    return Outcome::told;
+  });
+  FlipView view(disk_, geometry, std::move(is_restored));
+  CheckOptions options{.truncate = options_.truncate, .progress = options_.progress};
+  NullLogSink no_log;
+  Check check(executor_, view, findings, options, Logger(no_log));
+  check.restores_flips_ = false;
+  const Result<CheckReport> report = co_await check.run();
+  if (!report && report.error().kind() == ErrorKind::device) co_return std::unexpected(report.error());
+  if (!report || !check.volume_) {
+    trial.faults.emplace(Kind::superblock, BlockNo());
+    co_return trial;
+  }
+  trial.broken = check.volume_->broken_seals;
+  for (const auto& [block, flip] : Flips(view.flips())) {
+    const BlockMap& map = check.volume_->map;
+    if (map.contains(block) && map.use(block) == Use::none) continue;
+    trial.flips.emplace(block, flip);
+    CO_TRY(const BlockBytes restored, co_await check.volume_->read_data(block));
+    if (is_in_impossible_goal(*check.volume_, restored, flip.bit)) trial.faults.emplace(Kind::dinode, block);
+  }
+  co_return trial;
+}
+
+Task<Result<>> Check::restore_flips_of(ondisk::Geometry geometry, ondisk::Epoch epoch) {
+  restores_flips_ = false;
+  return restore_flips(disk_, findings_, geometry, epoch, std::bind_front(&Check::try_flips, this, geometry));
+}
+
+/// The first passes read these blocks before the epoch is known, so their flips are restored beforehand. Returns the
+/// journals if there was no flip.
+Task<Result<std::optional<Check::FoundJournals>>> Check::look_at_system_files() {
+  const Result<VolumeReader> plain = co_await VolumeReader::open(disk_);
+  if (!plain || !restores_flips_) co_return std::nullopt;
+  FlipView view(disk_, plain->geometry(), [](BlockNo, const Flip&) { return true; });
+  CO_TRY(const VolumeReader reader, co_await VolumeReader::open(view));
+  // The passes report what is wrong with them.
+  static_cast<void>(co_await reader.read_inode(BlockNo(reader.superblock().root_dir.addr)));
+  static_cast<void>(co_await end_by_rindex(view));
+  FoundJournals found;
+  CO_TRY(found.sound, co_await find_sound_journals(reader, found.all_named));
+  if (view.flips().empty()) co_return found;
+  const Result<VolumeEpoch> epoch = co_await read_epoch(executor_, view);
+  if (!epoch && epoch.error().kind() == ErrorKind::device) co_return std::unexpected(epoch.error());
+  if (epoch && std::ranges::any_of(view.flips(), [&](const auto& flip) { return flip.second.epoch == epoch->value; }))
+    CO_TRY_VOID(co_await restore_flips_of(reader.geometry(), epoch->value));
+  co_return std::nullopt;
+}
+
+void Check::open_volume(const ondisk::Superblock& superblock, const JournalOutcome& journals, bool has_all_heads) {
+  Volume& volume =
+      volume_.emplace(disk_, findings_, options_.progress ? options_.progress : [](auto, auto, auto) {}, superblock);
+  volume.mount_frees_unlinked = journals.work_left && !journals.dirty;
+  std::vector<JournalHead> heads;
+  for (const auto& [inode, head] : journals.heads) {
+    volume.lineages.emplace(inode, head.mark.lineage);
+    heads.push_back(head);
+  }
+  if (!has_all_heads) return;
+  volume.epoch = derive_epoch(heads).value;
+  if (restores_flips_) volume.on_flip = [this] { return restore_flips_of(volume_->geometry, volume_->epoch); };
+}
+
+/// The repairs may have brought a lost journal back, and with it the epoch.
+Task<Result<>> Check::finish_seals() {
+  if (!volume_->epoch && !volume_->broken_seals.empty()) {
+    const Result<VolumeEpoch> epoch = co_await read_epoch(executor_, disk_);
+    if (!epoch && epoch.error().kind() == ErrorKind::device) co_return std::unexpected(epoch.error());
+    if (epoch) volume_->epoch = epoch->value;
+  }
+  co_return co_await check_seals(*volume_);
+}
+
 /// The size is checked again whenever a step may have uncovered more of the volume: a rebuilt superblock, or a journal
 /// that holds the rindex of a volume that has just grown.
 Task<Result<>> Check::passes() {
+  CO_TRY(std::optional<FoundJournals> seen, co_await look_at_system_files());
   CO_TRY_VOID(co_await check_size());
   CO_TRY(const ondisk::Superblock superblock, co_await check_superblock(disk_, findings_, options_.unattended));
   if (findings_.count() > 0) CO_TRY_VOID(co_await verify_superblock(superblock));
-  bool all_named = true;
   CO_TRY(const VolumeReader reader, co_await VolumeReader::open(disk_));
-  CO_TRY(std::vector<OfflineJournal> found, co_await find_sound_journals(reader, all_named));
+  if (!seen || findings_.count() > 0) {
+    seen.emplace();
+    CO_TRY(seen->sound, co_await find_sound_journals(reader, seen->all_named));
+  }
+  const bool all_named = seen->all_named;
+  std::vector<OfflineJournal> found = std::move(seen->sound);
+  const std::size_t named = found.size();
   if (!all_named) CO_TRY_VOID(co_await find_nameless_journals(superblock, found));
   if (options_.before_writing) CO_TRY_VOID(co_await options_.before_writing(reader.geometry(), maps_of(found)));
   CO_TRY(JournalOutcome journals, co_await replay_journals(executor_, disk_, options_.write ? &device_ : nullptr,
@@ -146,9 +245,8 @@ Task<Result<>> Check::passes() {
   // Zeros in place of a bad sector of that journal would later be replayed as if they were intact.
   if (journals.declined && !device_.bad_sectors().empty()) co_return fail(ECANCELED);
   if (journals.dirty) CO_TRY_VOID(co_await check_size());
-  volume_.emplace(disk_, findings_, options_.progress ? options_.progress : [](auto, auto, auto) {}, superblock);
+  open_volume(superblock, journals, all_named && journals.heads.size() == named);
   Volume& volume = *volume_;
-  volume.mount_frees_unlinked = journals.work_left && !journals.dirty;
   report_.blocks = volume.blocks;
   const bool at_ease = (findings_.count() == 0 || journals.to_clear.empty()) && device_.bad_sectors().empty();
   if (options_.only_journals && !journals.dirty && all_named && at_ease) {
@@ -161,6 +259,7 @@ Task<Result<>> Check::passes() {
   CO_TRY_VOID(co_await check_links(volume));
   CO_TRY_VOID(co_await check_groups(volume));
   CO_TRY_VOID(co_await check_statfs(volume));
+  CO_TRY_VOID(co_await finish_seals());
   co_await disk_.close();
   CO_TRY(to_rewrite_, co_await report_bad_sectors(executor_, device_, volume));
   report_.inodes = volume.map.count(Use::dinode);
@@ -172,10 +271,7 @@ Task<Result<>> Check::passes() {
 /// following pointers, and then what follows from it.
 Task<Result<>> Check::commit() {
   auto in_header = [this](std::uint64_t offset) {
-    const std::vector<Group>& groups = volume_->map.groups();
-    const BlockNo block(offset >> volume_->geometry.block_shift());
-    auto behind = std::ranges::upper_bound(groups, block, {}, &Group::addr);
-    return behind != groups.begin() && block < (behind - 1)->data0;
+    return volume_->map.group_with_header(BlockNo(offset >> volume_->geometry.block_shift())) != nullptr;
   };
   CO_TRY_VOID(co_await device_.check_still_bad());
   CO_TRY_VOID(co_await rewrite_bad_sectors(device_, std::move(to_rewrite_), findings_, log_));

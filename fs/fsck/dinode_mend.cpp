@@ -161,6 +161,11 @@ bool has_dot_entry(std::span<const std::byte> block, BlockNo inode) {
   return false;
 }
 
+bool is_in_impossible_goal(const BlockSource& volume, std::span<const std::byte> block, std::size_t bit) {
+  return has_meta_type(block, MetaType::dinode) && bit / 8 - offsetof(Dinode, goal_meta) < sizeof(Dinode::goal_meta) &&
+         !volume.contains(BlockNo(view<Dinode>(block).goal_meta));
+}
+
 Task<Result<bool>> mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block) {
   if (signs_of_dinode(view<Dinode>(block), inode, volume) + kMostMissingSigns < kSigns) co_return false;
   CO_TRY(const bool is_foreign, co_await is_foreign_copy(volume, inode, view<Dinode>(block)));

@@ -13,4 +13,8 @@ bool has_dot_entry(std::span<const std::byte> block, BlockNo inode);
 /// finding. False where it is none, or a repair was declined. Writes what it changes.
 Task<Result<bool>> mend_dinode(BlockSource& volume, BlockNo inode, std::span<std::byte> block);
 
+/// Whether `bit` is in the allocation goal of a dinode, and that goal is outside the volume. Corral accepts any goal,
+/// but fsck.gfs2 3.5 repairs such a one, perhaps by one bit.
+bool is_in_impossible_goal(const BlockSource& volume, std::span<const std::byte> block, std::size_t bit);
+
 }  // namespace corral::fsck

@@ -48,8 +48,9 @@ class CollectClaims final : public WalkPolicy {
 /// Gives an inode copies of what is not its own.
 class Separate final : public WalkPolicy {
  public:
-  Separate(Volume& volume, const std::map<BlockNo, Claim>& owners, std::map<BlockNo, Pointer>& taken, BlockNo inode)
-      : volume_(volume), owners_(owners), taken_(taken), inode_(inode) {}
+  Separate(Volume& volume, const std::map<BlockNo, Claim>& owners, std::map<BlockNo, Pointer>& taken,
+           const std::set<BlockNo>& unverified, BlockNo inode)
+      : volume_(volume), owners_(owners), taken_(taken), unverified_(unverified), inode_(inode) {}
 
   Ruling rule(const Pointer& pointer) override {
     if (!volume_.map.contains(pointer.block)) return {Verdict::drop};
@@ -65,6 +66,8 @@ class Separate final : public WalkPolicy {
           return {Verdict::drop};
       }
       if (pointer.kind == PointerKind::leaf) return {Verdict::keep};
+      // The checksums show whose pointer is wrong, and a copy would give it another file's data.
+      if (unverified_.contains(inode_) && !unverified_.contains(owner->second.inode)) return {Verdict::drop};
     }
     const auto copy = volume_.map.allocate(use_of(pointer.kind));
     lacks_space_ |= !copy;
@@ -87,6 +90,7 @@ class Separate final : public WalkPolicy {
   Volume& volume_;
   const std::map<BlockNo, Claim>& owners_;
   std::map<BlockNo, Pointer>& taken_;
+  const std::set<BlockNo>& unverified_;
   BlockNo inode_;
   bool lacks_space_ = false;
   std::vector<std::pair<BlockNo, BlockNo>> data_from_metadata_;
@@ -107,6 +111,7 @@ class DuplicatePass {
   std::map<BlockNo, Claim> owners_;
   std::map<BlockNo, std::vector<BlockNo>> foreign_;  ///< by inode
   std::map<BlockNo, Pointer> taken_;                 ///< the pointer that keeps each block
+  std::set<BlockNo> unverified_;                     ///< inodes with a block that fails its checksum
   bool declined_ = false;
 };
 
@@ -126,9 +131,15 @@ Task<Result<>> DuplicatePass::collect() {
   co_return Result<>{};
 }
 
-/// An inode's own block comes before metadata, which shows what it is, and that before data; then the first comes
-/// first.
+/// An inode's own block comes first. Then metadata, which shows what it is, and of that the first claim, because only
+/// the first claimant's walk went on below it. Of data, an inode whose checksums hold comes first.
 void DuplicatePass::choose_owners() {
+  for (const auto& [block, broken] : volume_.broken_seals)
+    if (volume_.map.contains(block) && volume_.map.use(block) >= Use::metadata) unverified_.insert(broken.owner);
+  const auto rank = [this](const Claim& claim) {
+    const bool is_data = claim.use != Use::metadata;
+    return std::pair(is_data, is_data && unverified_.contains(claim.inode));
+  };
   for (BlockNo block : volume_.duplicates) {
     const auto& claims = claims_[block];
     if (volume_.inodes.find(block) != nullptr) {
@@ -137,8 +148,7 @@ void DuplicatePass::choose_owners() {
       volume_.map.set_use(block, Use::none);
       continue;
     } else {
-      auto metadata = std::ranges::find(claims, Use::metadata, &Claim::use);
-      owners_[block] = metadata != claims.end() ? *metadata : claims.front();
+      owners_[block] = std::ranges::min(claims, {}, rank);
       volume_.map.set_use(block, owners_[block].use);
     }
     bool first = true;
@@ -161,12 +171,14 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
         fmt::format("inode {}: {} of its blocks {} used twice (block {}, {} {})", inode.value, foreign->second.size(),
                     foreign->second.size() == 1 ? "is" : "are", first.value, owner == inode ? "by" : "also by",
                     owner == inode ? "itself" : fmt::format("inode {}", owner.value)),
-        "give it its own copies; one of the owners has lost its own contents there");
+        unverified_.contains(inode) && !unverified_.contains(owner)
+            ? "take them from it, because it fails a checksum; its own contents there are lost"
+            : "give it its own copies; one of the owners has lost its own contents there");
     declined_ |= !accepted;
     if (!accepted) co_return Result<>{};
     volume_.separated.insert(inode);
   }
-  Separate policy(volume_, owners_, taken_, inode);
+  Separate policy(volume_, owners_, taken_, unverified_, inode);
   InodeWalk walk(volume_, inode, block, policy);
   CO_TRY_VOID(co_await walk.run());
   // Nothing shows which owner is the damaged one, so neither may lose the block.
@@ -179,7 +191,7 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
   for (const auto& [original, copy] : policy.data_from_metadata()) {
     AlignedBuffer data(volume_.geometry.block_size());
     CO_TRY_VOID(co_await volume_.disk.read_unchanged(volume_.geometry.offset_bytes(original), data.span()));
-    volume_.write(copy, data.span());
+    volume_.write_data(copy, data.span());
   }
   auto& dinode = view<Dinode>(block);
   bool changed = walk.dinode_changed();

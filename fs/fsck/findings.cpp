@@ -42,6 +42,8 @@ std::string_view name_of(Kind kind) {
       return "cluster-area";
     case Kind::bad_sector:
       return "bad-sector";
+    case Kind::checksum:
+      return "checksum";
   }
   return "unknown";
 }

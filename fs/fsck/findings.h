@@ -32,6 +32,7 @@ enum class Kind : std::uint8_t {
   quota,
   cluster_area,
   bad_sector,
+  checksum,
 };
 std::string_view name_of(Kind kind);
 

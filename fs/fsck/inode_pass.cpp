@@ -114,6 +114,7 @@ void record_inode(Volume& volume, BlockNo inode, const Dinode& dinode, bool unli
 Task<Result<>> claim_inode(Volume& volume, BlockNo inode, BlockBytes block, bool unlinked) {
   if (volume.map.use(inode) != Use::none) volume.duplicates.insert(inode);
   volume.map.set_use(inode, Use::dinode);
+  volume.inode_in_check = inode;
   check_file_type(volume, inode, block);
   CO_TRY_VOID(co_await check_height(volume, inode, block));
   ClaimBlocks claims(volume, inode, view<Dinode>(block));

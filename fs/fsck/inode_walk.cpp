@@ -102,7 +102,7 @@ Task<Result<bool>> InodeWalk::mend_header(BlockBytes& bytes, BlockNo block, Poin
 /// False: what lies there is not what the pointer needs.
 Task<Result<bool>> InodeWalk::follow(Pointer pointer, Ruling ruling, std::uint32_t height) {
   if (pointer.kind == PointerKind::data) {
-    if (ruling.verdict == Verdict::copy) CO_TRY_VOID(co_await content(pointer, ruling));
+    if (ruling.verdict == Verdict::copy) CO_TRY_VOID(co_await volume_.copy_data(pointer.block, ruling.place));
     ++blocks_;
     ++data_seen_;
     co_return true;

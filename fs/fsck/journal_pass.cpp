@@ -2,6 +2,7 @@
 
 #include <algorithm>
 
+#include "base/counted.h"
 #include "base/ondisk/checksum.h"
 #include "base/ondisk/validate.h"
 #include "journal/log_format.h"
@@ -113,6 +114,8 @@ Task<Result<bool>> JournalPass::replay_dirty(const OfflineJournal& journal, Jour
   if (whole) {
     finding.problem = fmt::format("journal {} is dirty: {} blocks and {} revokes", journal.id.value,
                                   report->plan.blocks.size(), report->plan.revokes);
+    if (report->plan.flipped_bits != 0)
+      finding.problem += ", with " + counted(report->plan.flipped_bits, "flipped bit");
   } else {
     finding.problem =
         report ? fmt::format("journal {}: a commit has a bad sector", journal.id.value) : report.error().describe();
@@ -133,6 +136,7 @@ Task<Result<bool>> JournalPass::replay_dirty(const OfflineJournal& journal, Jour
 
 Task<Result<>> JournalPass::look_at(const OfflineJournal& journal) {
   const Result<JournalHead> head = co_await find_head(access(journal));
+  if (head) outcome_.heads.emplace(journal.inode, *head);
   std::string problem;
   if (!head) {
     if (head.error().kind() == ErrorKind::device) co_return std::unexpected(head.error());
@@ -197,6 +201,7 @@ Task<Result<>> clear_journal(Volume& volume, const VolumeReader& reader, BlockNo
                              BlockNo local_statfs, BlockNo local_quota) {
   CO_TRY(const OfflineInode file, co_await reader.read_inode(inode));
   CO_TRY(const JournalMap map, co_await map_journal(reader, file));
+  const auto lineage = volume.lineages.find(inode);
   for (std::uint32_t i = 0; i < map.size_blocks(); ++i) {
     LogHeaderFields fields;
     fields.journal = id;
@@ -207,8 +212,9 @@ Task<Result<>> clear_journal(Volume& volume, const VolumeReader& reader, BlockNo
     fields.block = i;
     fields.extras.statfs_inode = local_statfs;
     fields.extras.quota_inode = local_quota;
+    fields.mark.lineage = lineage != volume.lineages.end() ? lineage->second : kLostLineage;
     const AlignedBuffer block = encode_log_header(volume.geometry, map, fields);
-    volume.write(map.block_at(i), block.span());
+    volume.write_data(map.block_at(i), block.span());
   }
   co_return Result<>{};
 }

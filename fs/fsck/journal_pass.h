@@ -1,6 +1,7 @@
 /// The journals: replayed before anything else is looked at, and clean afterwards.
 #pragma once
 
+#include <map>
 #include <set>
 #include <vector>
 
@@ -13,11 +14,12 @@
 namespace corral::fsck {
 
 struct JournalOutcome {
-  bool dirty = false;            ///< at least one was
-  bool replayed = false;         ///< at least one of them
-  bool declined = false;         ///< at least one stays dirty
-  bool work_left = false;        ///< an intact, clean one has JournalHead::has_work_left()
-  std::set<BlockNo> to_clear{};  ///< dinodes of journals whose contents are damaged; decided
+  bool dirty = false;                      ///< at least one was
+  bool replayed = false;                   ///< at least one of them
+  bool declined = false;                   ///< at least one stays dirty
+  bool work_left = false;                  ///< an intact, clean one has JournalHead::has_work_left()
+  std::set<BlockNo> to_clear{};            ///< dinodes of journals whose contents are damaged; decided
+  std::map<BlockNo, JournalHead> heads{};  ///< as they were found, by dinode
 };
 
 /// Looks at the journals and replays the dirty ones, in the working copy, or with `device` there, once what the working

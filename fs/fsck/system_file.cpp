@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <cstring>
 
+#include "base/ondisk/validate.h"
 #include "fs/fsck/new_blocks.h"
 #include "fs/fsck/walk_policies.h"
 
@@ -47,7 +48,10 @@ Task<Result<>> write_contents(Volume& volume, BlockNo inode, std::uint64_t size,
   for (std::uint64_t i = 0; i < count; ++i) {
     BlockBytes bytes(volume.geometry.block_size());
     fill(i, bytes);
-    volume.write((*data)[i], bytes);
+    if (has_meta_type(bytes, MetaType::quota_change))
+      volume.write((*data)[i], bytes);
+    else
+      volume.write_data((*data)[i], bytes);
   }
   volume.write(inode, block);
   co_return Result<>{};

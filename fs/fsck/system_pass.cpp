@@ -95,7 +95,7 @@ Task<Result<MetaType>> SystemPass::first_block_type(BlockNo inode) {
   if (!file) co_return MetaType::none;
   auto extents = co_await reader_->map(*file, FileBlock(1));
   if (!extents || extents->empty()) co_return MetaType::none;
-  CO_TRY(const BlockBytes data, co_await volume_.read(extents->front().start));
+  CO_TRY(const BlockBytes data, co_await volume_.read_data(extents->front().start));
   const auto& header = view<MetaHeader>(data);
   co_return header.magic == kMagic ? header.meta_type() : MetaType::none;
 }
@@ -260,6 +260,7 @@ Task<Result<>> SystemPass::check_quota_change(BlockNo inode) {
   auto extents = co_await reader_->map(*file, FileBlock(blocks));
   std::uint64_t mapped = 0;
   std::vector<BlockNo> bad;
+  volume_.inode_in_check = inode;
   if (extents) {
     for (const FileExtent& extent : *extents) {
       mapped += extent.length;

@@ -14,6 +14,7 @@
 
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/layout.h"
+#include "base/ondisk/seal.h"
 #include "fs/fsck/block_map.h"
 #include "fs/fsck/block_source.h"
 #include "fs/fsck/findings.h"
@@ -32,6 +33,12 @@ struct DamagedDirectory {
   std::vector<BlockNo> blocks;  ///< those besides the dinode that it has claimed
 };
 
+/// A block that was read as metadata, and fails its checksum.
+struct BrokenSeal {
+  BlockNo owner;  ///< the inode, or the header of the resource group
+  ondisk::MetaType type;
+};
+
 class Volume final : public BlockSource {
  public:
   /// `superblock` passed parse_superblock() on the working copy.
@@ -46,9 +53,14 @@ class Volume final : public BlockSource {
   void expect(BlockNo block) override {
     if (block && block.value < blocks) disk.expect(geometry.offset_bytes(block), geometry.block_size());
   }
-  void write(BlockNo block, std::span<const std::byte> bytes) override {
-    disk.put(geometry.offset_bytes(block), bytes);
-  }
+  /// Seals the block, unless its seal is broken: only check_seals() replaces that, and says so.
+  void write(BlockNo block, std::span<const std::byte> bytes) override;
+  // These three look at no seal.
+  Task<Result<BlockBytes>> read_data(BlockNo block);
+  void write_data(BlockNo block, std::span<const std::byte> bytes) { disk.put(geometry.offset_bytes(block), bytes); }
+  Task<Result<>> copy_data(BlockNo from, BlockNo to) override;
+  /// As far as the passes have found.
+  bool is_metadata(BlockNo block, std::span<const std::byte> bytes) const;
   bool found(Kind kind, BlockNo block, std::string problem, std::string repair) override {
     return findings.add({kind, block, std::move(problem), std::move(repair)});
   }
@@ -76,6 +88,17 @@ class Volume final : public BlockSource {
   std::map<BlockNo, DamagedDirectory> damaged_directories;
   /// A journal tells the next mount to free the unlinked inodes, as in a snapshot. They are no damage then.
   bool mount_frees_unlinked = false;
+
+  /// None while it is unknown. Every broken seal is then noted, and written blocks get no seal.
+  ondisk::Epoch epoch{};
+  std::map<BlockNo, std::uint32_t> lineages;  ///< by the journal's dinode; clearing a journal keeps the epoch
+  std::map<BlockNo, BrokenSeal> broken_seals;
+  BlockNo inode_in_check{};  ///< the owner of the blocks that are read now
+  /// Optional. Runs once, before read() returns the first block that a flipped bit explains.
+  std::function<Task<Result<>>()> on_flip;
+
+ private:
+  BlockNo owner_of(BlockNo block, ondisk::MetaType type) const;
 };
 
 }  // namespace corral::fsck

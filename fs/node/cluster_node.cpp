@@ -17,6 +17,8 @@ using cluster::MembershipEnded;
 namespace {
 /// For speed only. An upgrade, or the recovery of a process that has crashed, usually ends within this time.
 constexpr Duration kYieldTime = std::chrono::seconds(2);
+/// A node with an older protocol version does not seal what it writes.
+constexpr std::uint32_t kProtocolOfSeals = 8;
 
 /// EBADE: the disk refuses this node's key.
 Error reason_of(const Error& error) {
@@ -132,6 +134,7 @@ Task<Result<>> ClusterNode::start_membership() {
 
 void ClusterNode::set_filesystem(Filesystem& filesystem) {
   recovery_.set_filesystem(filesystem);
+  filesystem.epoch().set_older_peer(has_older_peer_);
 }
 
 Task<void> ClusterNode::take_filesystem_away() {
@@ -185,6 +188,9 @@ Link& ClusterNode::open(Member self) {
 
 void ClusterNode::set_peers(std::vector<cluster::Peer> peers) {
   if (!peers.empty()) last_peers_ = peers;
+  has_older_peer_ =
+      std::ranges::any_of(peers, [](const cluster::Peer& peer) { return peer.protocol < kProtocolOfSeals; });
+  if (Filesystem* mounted = recovery_.filesystem()) mounted->epoch().set_older_peer(has_older_peer_);
   environment_.links.set_peers(std::move(peers));
 }
 

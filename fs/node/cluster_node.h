@@ -201,6 +201,7 @@ class ClusterNode final : private cluster::MembershipUser, private cluster::Link
   View view_;                  ///< the newest that was installed
   bool fencing_kept_ = false;  ///< fencing_.maintain() runs
   bool left_ = false;
+  bool has_older_peer_ = false;
   bool lost_partition_ = false;
   const SavedNode* resumed_ = nullptr;  ///< during resume()
   std::vector<cluster::PoorLink> last_poor_links_;

@@ -7,7 +7,9 @@
 #include "base/memory/aligned_buffer.h"
 #include "fs/fsck/dinode_mend.h"
 #include "fs/fsck/inode_checks.h"
+#include "fs/scrub/failed_seals.h"
 #include "fs/scrub/inode_repair.h"
+#include "fs/scrub/sealing.h"
 
 namespace corral::scrub {
 
@@ -46,19 +48,22 @@ struct Checker::Locked {
   GlockHolder holder;
   bool is_system = false;
   bool is_top = false;
+  bool is_kept_by_mount = false;  ///< this node's statfs_change or quota_change, whose glock it holds until the unmount
 };
 
 Checker::Checker(Filesystem& filesystem)
     : fs_(filesystem),
       bitmaps_(filesystem.allocator().groups(), filesystem.volume().options.cache_bytes / kBitmapShareOfCache) {}
 
-Task<Result<Checker::Locked>> Checker::lock(const Subject& subject, GlockMode mode) {
+Task<Result<Checker::Locked>> Checker::lock(const Subject& subject, Repairs repairs) {
+  const GlockMode mode = repairs == Repairs::none ? GlockMode::shared : GlockMode::exclusive;
   const BlockNo master(fs_.superblock().master_dir.addr);
   Locked locked;
   locked.name = subject.name;
   locked.address = subject.address;
   if (subject.directory != nullptr) {
-    CO_TRY(locked.parent, co_await fs_.inodes().lock(subject.directory, mode));
+    CO_TRY(locked.parent,
+           co_await fs_.inodes().lock(subject.directory, repairs == Repairs::seals ? GlockMode::shared : mode));
     CO_TRY(locked.location, co_await fs_.directories().locate(locked.parent, subject.name));
     if (locked.location.entry.address != subject.address) co_return fail(ENOENT);
   }
@@ -67,7 +72,14 @@ Task<Result<Checker::Locked>> Checker::lock(const Subject& subject, GlockMode mo
   locked.glock = fs_.glocks().get(GlockType::inode, locked.address.value);
   if (locked.parent.held()) {
     // The glock of a file in jindex or per_node shows who uses that journal. The file's tree never changes.
-    if (locked.is_system && locked.parent.address() != master) co_return locked;
+    if (locked.is_system && locked.parent.address() != master) {
+      if (repairs != Repairs::seals) co_return locked;
+      CO_TRY(std::optional<GlockHolder> holder, co_await locked.glock->attempt(mode));
+      if (holder) locked.holder = *std::move(holder);
+      locked.is_kept_by_mount = !holder && locked.glock->held_by_anyone() &&
+                                subject.name.ends_with(fmt::format("_change{}", fs_.journal()->id().value));
+      co_return locked;
+    }
     // Such an entry is damage, and following it would break the lock order.
     if (locked.is_top || locked.address == locked.parent.address()) co_return locked;
   }
@@ -127,13 +139,21 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
     co_return co_await judge_destroyed(
         locked, fmt::format("its entry points to block {}, which cannot be its inode", address.value), repairs,
         verdict);
+  if (repairs == Repairs::seals && locked.holder.held()) {
+    locked.holder.keep_data_version();
+    blocks.trust_cache();
+    // The examination meets any error again.
+    static_cast<void>(co_await fs_.volume().cache.read(locked.glock->blocks(), address, ondisk::check_dinode));
+  }
   CO_TRY(fsck::BlockBytes block, co_await blocks.read(address));
   const ondisk::Dinode as_read = ondisk::view<ondisk::Dinode>(block);
   if (const Result<> valid = ondisk::check_dinode(block, address, blocks.geometry); !valid) {
     CO_TRY(const bool mended, co_await fsck::mend_dinode(blocks, address, block));
+    const auto failed = blocks.failed_seals().find(address);
+    const Error& why =
+        failed != blocks.failed_seals().end() && failed->second.is_misplaced ? failed->second.error : valid.error();
     if (!mended)
-      co_return co_await judge_destroyed(locked, "its dinode is destroyed: " + valid.error().describe(), repairs,
-                                         verdict);
+      co_return co_await judge_destroyed(locked, "its dinode is destroyed: " + why.describe(), repairs, verdict);
   }
   // A file may hold any bytes, even those of a directory, so this check needs the entry's word too.
   if (!S_ISREG(as_read.mode) || locked.is_top || locked.location.entry.type == DT_DIR)
@@ -144,7 +164,7 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
       as_read.blocks > (as_read.eattr != 0 ? 2 : 1))
     verdict.remedy = Remedy::fsck;
   CO_TRY_VOID(co_await blocks.expect_state(ondisk::BlockState::dinode, {address, 1}));
-  InodeExamination::Options options{.for_repair = repairs != Repairs::none, .from = from};
+  InodeExamination::Options options{.for_repair = repairs > Repairs::seals, .from = from};
   if (locked.is_top) options.parent = dinode.num;
   if (locked.parent.held()) {
     options.parent = locked.parent.dinode().num;
@@ -154,7 +174,10 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
   }
   InodeExamination examination(blocks, block, verdict, options);
   CO_TRY(std::optional<DirectoryRemains> remains, co_await examination.run());
-  if (verdict.is_sound() || verdict.remedy != Remedy::repair) co_return Result<>{};
+  CO_TRY(const bool is_exact, co_await judge_failed_seals(blocks, block, remains, verdict));
+  if (verdict.is_sound()) co_return co_await count_and_seal(locked, blocks, repairs, from, verdict);
+  if (verdict.remedy != Remedy::repair) co_return Result<>{};
+  if (is_exact && repairs == Repairs::all) co_return co_await restore_block(fs_, blocks, verdict);
   const bool only_count =
       verdict.problems.size() == 1 && ondisk::view<ondisk::Dinode>(block).blocks.value() != dinode.blocks;
   if (repairs == Repairs::all || (repairs == Repairs::block_count && only_count))
@@ -162,9 +185,28 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
   co_return Result<>{};
 }
 
+Task<Result<>> Checker::count_and_seal(Locked& locked, InodeBlocks& blocks, Repairs repairs, std::uint64_t from,
+                                       Verdict& verdict) {
+  std::vector<BlockNo> uncovered = blocks.uncovered();
+  // The first slice has counted the dinode.
+  if (from != 0) std::erase(uncovered, locked.address);
+  Coverage& coverage = verdict.coverage;
+  coverage.blocks = blocks.metadata().size() + (from == 0 ? 1 : 0);
+  coverage.sealed = coverage.blocks - uncovered.size();
+  if (repairs != Repairs::seals || !(locked.holder.held() || locked.is_kept_by_mount)) co_return Result<>{};
+  CO_TRY(coverage.newly_sealed, co_await seal_blocks(fs_, *locked.glock, uncovered));
+  coverage.sealed = coverage.blocks;
+  co_return Result<>{};
+}
+
+bool Checker::should_seal(const Verdict& verdict, Repairs repairs) {
+  return repairs != Repairs::none && verdict.is_sound() && !verdict.coverage.is_whole() &&
+         obstacle_to_sealing(fs_).empty();
+}
+
 Task<Result<Verdict>> Checker::examine(const Subject& subject, Repairs repairs, std::uint64_t from) {
   Verdict verdict{.object = subject.address, .directory = subject.directory ? subject.directory->address() : BlockNo{}};
-  Result<Locked> locked = co_await lock(subject, repairs == Repairs::none ? GlockMode::shared : GlockMode::exclusive);
+  Result<Locked> locked = co_await lock(subject, repairs);
   cost_bytes_ += kLeastCostBytes;
   verdict.is_gone = says_gone(locked);
   if (verdict.is_gone) co_return verdict;
@@ -187,7 +229,11 @@ Task<Result<Verdict>> Checker::check_inode(const Subject& subject, Repairs repai
   // A slice cannot show a wrong block count.
   if (repairs != Repairs::block_count) {
     CO_TRY(Verdict verdict, co_await examine(subject, Repairs::none, from));
-    if (repairs == Repairs::none || verdict.is_sound() || verdict.remedy != Remedy::repair) co_return verdict;
+    if (should_seal(verdict, repairs)) {
+      CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+      co_return co_await examine(subject, Repairs::seals, from);
+    }
+    if (repairs != Repairs::all || verdict.is_sound() || verdict.remedy != Remedy::repair) co_return verdict;
   }
   if (repairs == Repairs::all && fs_.freezer().frozen())
     co_return fail(EBUSY, "the volume is frozen, so nothing can be repaired; run corral thaw");
@@ -198,7 +244,7 @@ Task<Result<Verdict>> Checker::check_inode(const Subject& subject, Repairs repai
 Task<Result<std::vector<MappedRun>>> Checker::map_data(const Subject& subject, std::uint64_t from, std::uint64_t end,
                                                        Verdict& verdict) {
   const Volume& volume = fs_.volume();
-  CO_TRY(Locked locked, co_await lock(subject, GlockMode::shared));
+  CO_TRY(Locked locked, co_await lock(subject, Repairs::none));
   std::vector<MappedRun> runs;
   if (!locked.holder.held()) co_return runs;
   locked.location = {};
@@ -262,26 +308,36 @@ Task<Result<Verdict>> Checker::check_data(const Subject& subject, std::uint64_t 
   co_return verdict;
 }
 
-Task<Result<Verdict>> Checker::check_group(std::size_t index) {
+Task<Result<Verdict>> Checker::check_group(std::size_t index, Repairs repairs) {
   const GroupArea group = fs_.allocator().groups().at(index);
   Verdict verdict{.kind = DamageKind::group, .object = group.address()};
   Result<> sound;
   if (const Result<BitmapView> loaded = co_await bitmaps_.take(index); !loaded) sound = std::unexpected(loaded.error());
-  // The group may have come from the cache. No write changes the headers of its blocks, so they need no glock.
+  // The group may have come from the cache. Each state of its blocks has a valid header, so they need no glock.
+  std::vector<BlockNo> uncovered;
   AlignedBuffer buffer(fs_.volume().geometry.block_size(), false);
   BlockNo block = group.address();
   for (std::uint32_t i = 0; sound && i < group.length_blocks(); ++i) {
     block = group.address() + i;
     cost_bytes_ += kLeastCostBytes;
-    sound = co_await read_volume_block(fs_.volume().device.background(), block.value, buffer.span());
-    if (sound)
-      sound = ondisk::check_meta_header(
-          buffer.span(), block, i == 0 ? ondisk::MetaType::resource_group : ondisk::MetaType::resource_group_bitmap);
+    const Result<bool> read = co_await read_sealed(fs_, block, buffer.span());
+    const auto type = i == 0 ? ondisk::MetaType::resource_group : ondisk::MetaType::resource_group_bitmap;
+    sound = read.and_then([&](bool) { return ondisk::check_meta_header(buffer.span(), block, type); });
+    if (sound && !*read) sound = std::unexpected(ondisk::seal_error(buffer.span(), block));
+    if (sound && !is_covered(fs_, buffer.span(), block)) uncovered.push_back(block);
   }
   if (!sound && !is_damage(sound)) co_return std::unexpected(sound.error());
   if (!sound)
     verdict.leave_to_fsck(
         block, fmt::format("resource group {} is damaged: {}", group.address().value, sound.error().describe()));
+  else
+    verdict.coverage = {.blocks = group.length_blocks(), .sealed = group.length_blocks() - uncovered.size()};
+  if (!should_seal(verdict, repairs)) co_return verdict;
+  CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
+  CO_TRY(const GroupUse use, co_await fs_.allocator().groups().use(index, 0));
+  const GlockRef glock = fs_.glocks().get(GlockType::resource_group, group.address().value);
+  CO_TRY(verdict.coverage.newly_sealed, co_await seal_blocks(fs_, *glock, uncovered));
+  verdict.coverage.sealed = verdict.coverage.blocks;
   co_return verdict;
 }
 

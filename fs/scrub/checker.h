@@ -22,12 +22,13 @@ class Checker {
  public:
   explicit Checker(Filesystem& filesystem);
 
-  enum class Repairs : std::uint8_t { none, block_count, all };
+  /// `seals` only adds the seals that an object without problems lacks. `all` includes that.
+  enum class Repairs : std::uint8_t { none, seals, block_count, all };
   /// `from` is Verdict::resume of the last call. Damage is no error.
   Task<Result<Verdict>> check_inode(const Subject& subject, Repairs repairs, std::uint64_t from = 0);
   /// Reads a part of the file blocks [from, end). The glock is not held during the reads.
   Task<Result<Verdict>> check_data(const Subject& subject, std::uint64_t from, std::uint64_t end = UINT64_MAX);
-  Task<Result<Verdict>> check_group(std::size_t index);
+  Task<Result<Verdict>> check_group(std::size_t index, Repairs repairs);
   /// Looks at the disk without a glock.
   Task<bool> is_system_inode(BlockNo address);
 
@@ -38,10 +39,13 @@ class Checker {
 
  private:
   struct Locked;
-  Task<Result<Locked>> lock(const Subject& subject, GlockMode mode);
+  Task<Result<Locked>> lock(const Subject& subject, Repairs repairs);
   Task<Result<Verdict>> examine(const Subject& subject, Repairs repairs, std::uint64_t from);
   Task<Result<>> examine_locked(Locked& locked, InodeBlocks& blocks, Repairs repairs, std::uint64_t from,
                                 Verdict& verdict);
+  Task<Result<>> count_and_seal(Locked& locked, InodeBlocks& blocks, Repairs repairs, std::uint64_t from,
+                                Verdict& verdict);
+  bool should_seal(const Verdict& verdict, Repairs repairs);
   Task<Result<>> judge_destroyed(Locked& locked, std::string problem, Repairs repairs, Verdict& verdict);
   Task<Result<>> check_entry(Locked& locked, const ondisk::Dinode& dinode, Repairs repairs, Verdict& verdict);
   Task<Result<std::vector<MappedRun>>> map_data(const Subject& subject, std::uint64_t from, std::uint64_t end,

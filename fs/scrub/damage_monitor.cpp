@@ -93,7 +93,7 @@ void DamageMonitor::record(const Verdict& verdict) {
   if (verdict.kind == DamageKind::leftover) return note_leftover(first.text);
   if (verdict.remedy == Remedy::repaired) {
     file_.erase({verdict.kind, verdict.object});
-    if (!verdict.losses.empty()) note_leftover(first.text);
+    if (verdict.losses.size() > verdict.unverified) note_leftover(first.text);
     return listener_.repaired(verdict);
   }
   Damage damage{.kind = verdict.kind,
@@ -141,7 +141,7 @@ Task<Result<>> DamageMonitor::review(Damage damage) {
     CO_TRY_VOID(co_await groups.refresh());
     for (std::size_t index = 0; index < groups.count(); ++index) {
       if (groups.at(index).address() != damage.object) continue;
-      CO_TRY(verdict, co_await checker.check_group(index));
+      CO_TRY(verdict, co_await checker.check_group(index, Checker::Repairs::none));
     }
   } else {
     CO_TRY(const Located located, co_await locate(damage.object, damage.directory));

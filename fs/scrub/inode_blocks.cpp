@@ -4,6 +4,7 @@
 
 #include "base/disk/bad_sectors.h"
 #include "base/memory/aligned_buffer.h"
+#include "fs/scrub/sealing.h"
 
 namespace corral::scrub {
 
@@ -23,15 +24,18 @@ InodeBlocks::InodeBlocks(Filesystem& filesystem, Glock& glock, BitmapCopies* bit
 Task<Result<fsck::BlockBytes>> InodeBlocks::read(BlockNo block) {
   if (const auto changed = changes_.find(block); changed != changes_.end()) co_return changed->second;
   if (unreadable_.contains(block)) co_return fsck::BlockBytes(geometry.block_size());
+  if (const auto failed = failed_seals_.find(block); failed != failed_seals_.end()) co_return failed->second.bytes;
   if (CancellationToken::is_cancelled()) co_return fail(EINTR);
   fsck::BlockBytes cached;
   if (const BlockRef found = fs_.volume().cache.find(glock_.blocks(), block)) {
     cached.assign(found->bytes().begin(), found->bytes().end());
-    if (!found->clean()) co_return cached;
+    // The next commit seals a pinned block.
+    if (found->pinned() ? !fs_.epoch().for_sealing() : !is_covered(fs_, cached, block)) uncovered_.insert(block);
+    if (!found->clean() || trusts_cache_) co_return cached;
   }
   ++reads_;
   AlignedBuffer buffer(geometry.block_size(), false);
-  const Result<> read = co_await read_volume_block(fs_.volume().device.background(), block.value, buffer.span());
+  const Result<bool> read = co_await read_sealed(fs_, block, buffer.span());
   if (!read && !is_damage(read)) co_return std::unexpected(read.error());
   // The files of a journal are read without their glock, and this node may have changed its own meanwhile.
   if (!cached.empty() && verdict_.remedy != Remedy::fsck && (!read || !std::ranges::equal(cached, buffer.span()))) {
@@ -41,10 +45,46 @@ Task<Result<fsck::BlockBytes>> InodeBlocks::read(BlockNo block) {
     write(block, cached);
     co_return cached;
   }
-  if (read) co_return fsck::BlockBytes(buffer.span().begin(), buffer.span().end());
-  verdict_.add({block, read.error().describe()});
-  unreadable_.insert(block);
-  co_return fsck::BlockBytes(geometry.block_size());
+  if (!read) {
+    verdict_.add({block, read.error().describe()});
+    unreadable_.insert(block);
+    co_return fsck::BlockBytes(geometry.block_size());
+  }
+  fsck::BlockBytes bytes(buffer.span().begin(), buffer.span().end());
+  if (!*read) co_return note_failed_seal(block, std::move(bytes));
+  if (!is_covered(fs_, bytes, block)) uncovered_.insert(block);
+  co_return bytes;
+}
+
+fsck::BlockBytes InodeBlocks::note_failed_seal(BlockNo block, fsck::BlockBytes bytes) {
+  const bool is_misplaced = ondisk::seal_of(bytes, block) == ondisk::Seal::misplaced;
+  const std::optional<std::size_t> bit = ondisk::find_flipped_bit(bytes, block);
+  Error error = ondisk::seal_error(bytes, block);
+  if (is_misplaced) std::ranges::fill(bytes, std::byte{0});
+  if (bit) ondisk::flip_bit(bytes, *bit);
+  failed_seals_.emplace(block, FailedSeal{std::move(error), bytes, is_misplaced, bit});
+  return bytes;
+}
+
+Task<Result<fsck::BlockBytes>> InodeBlocks::peek(BlockNo block) {
+  ++reads_;
+  AlignedBuffer buffer(geometry.block_size(), false);
+  const Result<> read = co_await read_volume_block(fs_.volume().device.background(), block.value, buffer.span());
+  if (is_damage(read)) co_return fsck::BlockBytes(geometry.block_size());
+  CO_TRY_VOID(read);
+  co_return fsck::BlockBytes(buffer.span().begin(), buffer.span().end());
+}
+
+const fsck::BlockBytes& InodeBlocks::as_repaired(BlockNo block) const {
+  const auto changed = changes_.find(block);
+  return changed != changes_.end() ? changed->second : failed_seals_.at(block).bytes;
+}
+
+std::vector<BlockNo> InodeBlocks::uncovered() const {
+  std::vector<BlockNo> own;
+  for (const BlockNo block : uncovered_)
+    if (block == verdict_.object || metadata_.contains(block)) own.push_back(block);
+  return own;
 }
 
 void InodeBlocks::write(BlockNo block, std::span<const std::byte> bytes) {

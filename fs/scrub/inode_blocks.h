@@ -5,6 +5,7 @@
 #pragma once
 
 #include <map>
+#include <set>
 
 #include "fs/core/filesystem.h"
 #include "fs/fsck/block_source.h"
@@ -18,8 +19,14 @@ class InodeBlocks final : public fsck::BlockSource {
   /// Without `bitmaps` no resource group is looked at. Findings go to `verdict`.
   InodeBlocks(Filesystem& filesystem, Glock& glock, BitmapCopies* bitmaps, Verdict& verdict);
 
-  /// A block with a bad sector is a finding, and reads as zeros.
+  /// A block with a bad sector is a finding, and reads as zeros. A flipped bit is restored.
   Task<Result<fsck::BlockBytes>> read(BlockNo block) override;
+  /// Only the separation of duplicates copies data, which a scrub leaves to fsck.
+  Task<Result<>> copy_data(BlockNo, BlockNo) override { co_return fail(EOPNOTSUPP); }
+  /// Reads another inode's block from the disk. A bad sector gives zeros, and no finding.
+  Task<Result<fsck::BlockBytes>> peek(BlockNo block);
+  /// For an inode whose blocks on the disk were checked a moment ago.
+  void trust_cache() { trusts_cache_ = true; }
   void write(BlockNo block, std::span<const std::byte> bytes) override;
   bool found(fsck::Kind kind, BlockNo block, std::string problem, std::string repair) override;
   bool contains(BlockNo block) const override;
@@ -38,18 +45,40 @@ class InodeBlocks final : public fsck::BlockSource {
   /// True if a check has held the glock for long enough, or for longer than its waiters should wait.
   bool should_yield() const;
 
+  struct FailedSeal {
+    Error error;
+    fsck::BlockBytes bytes;  ///< as read() has returned them
+    bool is_misplaced = false;
+    std::optional<std::size_t> flipped_bit{};
+  };
+  /// Probes read data and foreign blocks too, so only those in metadata() count.
+  const std::map<BlockNo, FailedSeal>& failed_seals() const { return failed_seals_; }
+  /// One of those, with the repairs so far.
+  const fsck::BlockBytes& as_repaired(BlockNo block) const;
+  /// The blocks below the dinode that the examination has accepted as the inode's metadata.
+  const std::set<BlockNo>& metadata() const { return metadata_; }
+  void set_metadata(std::set<BlockNo> metadata) { metadata_ = std::move(metadata); }
+  /// Those of them, and the dinode, that have no seal of the volume's epoch.
+  std::vector<BlockNo> uncovered() const;
+
   std::size_t changed_blocks() const { return changes_.size(); }
   /// False if another inode is using one of the changed blocks. log_changes() must follow without a wait.
   bool owns_changes();
   void log_changes(Transaction& transaction);
 
  private:
+  fsck::BlockBytes note_failed_seal(BlockNo block, fsck::BlockBytes bytes);
+
   Filesystem& fs_;
   Glock& glock_;
   BitmapCopies* bitmaps_;
   Verdict& verdict_;
   std::map<BlockNo, fsck::BlockBytes> changes_;
   std::set<BlockNo> unreadable_;
+  std::set<BlockNo> metadata_;
+  std::set<BlockNo> uncovered_;
+  std::map<BlockNo, FailedSeal> failed_seals_;
+  bool trusts_cache_ = false;
   std::uint64_t reads_ = 0;
   bool loses_attributes_ = false;
 };

@@ -200,14 +200,17 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
   }
   const std::uint64_t counted = dinode().blocks;
   fsck::check_block_count(blocks_, inode, dinode_, walk);
-  // The surplus may be another file's blocks, and the low count is the only sign of that.
-  if (counted < dinode().blocks) verdict_.remedy = Remedy::fsck;
+  // The surplus may be another file's blocks, and the low count is the only sign of that, unless the checksum
+  // confirms the new count.
+  if (counted < dinode().blocks && ondisk::seal_of(dinode_, inode) != ondisk::Seal::intact)
+    verdict_.remedy = Remedy::fsck;
   list_lost_data();
   if (blocks_.loses_attributes()) lose_attributes();
   // A zeroed pointer looks like a hole, and only the block count shows it.
   if (verdict_.losses.empty() && S_ISREG(dinode().mode) && counted > dinode().blocks)
     verdict_.losses.push_back(fmt::format("up to {} blocks, which have become holes", counted - dinode().blocks));
   CO_TRY_VOID(co_await check_allocation());
+  blocks_.set_metadata(std::move(metadata_));
   verdict_.has_data = S_ISREG(dinode().mode) && dinode().height != 0;
   co_return S_ISDIR(dinode().mode) ? judge_directory(walk) : std::nullopt;
 }

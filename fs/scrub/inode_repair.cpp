@@ -61,12 +61,17 @@ Task<Result<>> commit_repair(Filesystem& filesystem, InodeBlocks& blocks, fsck::
   co_return Result<>{};
 }
 
-}  // namespace
+Task<Result<>> commit_restoration(Filesystem& filesystem, InodeBlocks& blocks) {
+  CHECK_INVARIANT(blocks.changed_blocks() == 1);
+  CO_TRY(Transaction transaction, co_await filesystem.journal()->begin({.blocks = 1}));
+  if (!blocks.owns_changes()) co_return fail(EBUSY, "another inode uses one of its blocks");
+  blocks.log_changes(transaction);
+  co_return Result<>{};
+}
 
-Task<Result<>> repair_inode(Filesystem& filesystem, InodeBlocks& blocks, fsck::BlockBytes& dinode,
-                            std::optional<DirectoryRemains> directory, Verdict& verdict) {
+Task<Result<>> attempt_repair(Task<Result<>> commit, Verdict& verdict) {
   CHECK_INVARIANT(verdict.remedy == Remedy::repair && !verdict.resume);
-  const Result<> done = co_await commit_repair(filesystem, blocks, dinode, std::move(directory), verdict.object);
+  const Result<> done = co_await commit;
   const int code = done ? 0 : done.error().code();
   if (code == ENOSPC || code == EDQUOT || code == EBUSY || code == EFBIG) {
     verdict.add({verdict.object, "the repair is not possible now: " + done.error().describe()});
@@ -75,6 +80,17 @@ Task<Result<>> repair_inode(Filesystem& filesystem, InodeBlocks& blocks, fsck::B
   }
   if (done) verdict.remedy = Remedy::repaired;
   co_return done;
+}
+
+}  // namespace
+
+Task<Result<>> repair_inode(Filesystem& filesystem, InodeBlocks& blocks, fsck::BlockBytes& dinode,
+                            std::optional<DirectoryRemains> directory, Verdict& verdict) {
+  return attempt_repair(commit_repair(filesystem, blocks, dinode, std::move(directory), verdict.object), verdict);
+}
+
+Task<Result<>> restore_block(Filesystem& filesystem, InodeBlocks& blocks, Verdict& verdict) {
+  return attempt_repair(commit_restoration(filesystem, blocks), verdict);
 }
 
 }  // namespace corral::scrub

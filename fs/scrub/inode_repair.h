@@ -9,5 +9,7 @@ namespace corral::scrub {
 /// new blocks.
 Task<Result<>> repair_inode(Filesystem& filesystem, InodeBlocks& blocks, fsck::BlockBytes& dinode,
                             std::optional<DirectoryRemains> directory, Verdict& verdict);
+/// The same for a block that is restored exactly, so even the ctime stays.
+Task<Result<>> restore_block(Filesystem& filesystem, InodeBlocks& blocks, Verdict& verdict);
 
 }  // namespace corral::scrub

@@ -26,6 +26,11 @@ bool Scrub::was_seen(BlockNo inode) const {
   return chunk != seen_.end() && chunk->second.test(inode.value % kSeenPerChunk);
 }
 
+void Scrub::count(const Coverage& coverage) {
+  coverage_ += coverage;
+  has_sealed_ |= coverage.newly_sealed != 0;
+}
+
 void Scrub::note(Position& position, Verdict verdict, std::string path) {
   if (verdict.is_sound()) return;
   CHECK_INVARIANT(!found_);
@@ -41,13 +46,13 @@ Task<Result<Scrub::Visited>> Scrub::visit(Position& position, const Subject& sub
     position.file_block = 0;
     position.in_data = false;
   }
-  const auto repairs = options_.repair ? Checker::Repairs::all : Checker::Repairs::none;
   Result<Verdict> checked = position.in_data ? co_await checker_.check_data(subject, position.file_block)
-                                             : co_await checker_.check_inode(subject, repairs, position.file_block);
+                                             : co_await checker_.check_inode(subject, repairs(), position.file_block);
   // The damage on the way to it has a finding of its own.
   if (is_damage(checked)) checked = Verdict{.is_gone = !position.in_data};
   CO_TRY(const Verdict verdict, std::move(checked));
   note(position, verdict, std::move(path));
+  if (!was_seen(subject.address)) count(verdict.coverage);
   position.file_block = verdict.resume.value_or(0);
   if (verdict.resume) co_return Visited::partly;
   const bool is_first = !verdict.is_gone && !was_seen(subject.address);
@@ -150,7 +155,8 @@ Task<Result<>> Scrub::walk_group(Position& position, std::size_t index) {
   const GroupArea group = fs_.allocator().groups().at(index);
   const std::uint64_t end = group.block_at(group.blocks()).value;
   if (position.next < group.first_block().value) {
-    CO_TRY(const Verdict verdict, co_await checker_.check_group(index));
+    CO_TRY(const Verdict verdict, co_await checker_.check_group(index, repairs()));
+    count(verdict.coverage);
     position.next = verdict.is_sound() ? group.first_block().value : end;
     note(position, verdict, "");
     co_return Result<>{};
@@ -193,6 +199,9 @@ Task<Result<bool>> Scrub::walk_groups(Position& position) {
 
 /// The record's file may be damaged or out of space, which the monitor reports.
 Task<Result<bool>> Scrub::review_record(const Position& position) {
+  // doctor reads the seals from the disk. The journal reports its own failures.
+  if (const auto changing = fs_.volume().try_change(); changing && has_sealed_)
+    static_cast<void>(co_await fs_.journal()->empty_log());
   DamageFile& file = monitor_.file();
   const bool is_usable = (co_await file.synchronize()).has_value();
   const ondisk::DamageList list = file.list();
@@ -208,6 +217,9 @@ Task<Result<bool>> Scrub::review_record(const Position& position) {
 
 Task<Result<std::optional<Verdict>>> Scrub::step(Position& position) {
   found_.reset();
+  coverage_ = {};
+  // The walk reports a damaged journal, and meets a failure of the disk itself.
+  if (!std::exchange(has_begun_, true)) static_cast<void>(co_await fs_.epoch().refresh());
   step_ends_at_ = checker_.cost_bytes() + kStepCostBytes;
   while (position.stage != Stage::done && !step_is_over()) {
     const Stage stage = position.stage;

@@ -2,8 +2,8 @@
 ///
 /// It walks the system files and then the tree, which gives each finding its path. A rename can hide a file from that
 /// walk, so the resource groups follow, each with the dinodes of its bitmap that the walk has not seen. Last, it
-/// reviews the record of damage. The caller keeps the Position and paces the steps. Any node can continue from a
-/// Position.
+/// reviews the record of damage. On its way it seals the blocks that have no seal of the volume's epoch. The caller
+/// keeps the Position and paces the steps. Any node can continue from a Position.
 #pragma once
 
 #include <bitset>
@@ -42,6 +42,8 @@ class Scrub {
   /// Advances the position. A step ends at its first finding, so that a later error cannot hide what a repair has lost.
   Task<Result<std::optional<Verdict>>> step(Position& position);
   std::uint64_t cost_bytes() const { return checker_.cost_bytes(); }
+  /// Of the last step.
+  const Coverage& coverage() const { return coverage_; }
 
  private:
   struct Level {
@@ -51,6 +53,8 @@ class Scrub {
   };
   enum class Visited : std::uint8_t { partly, file, directory };
   bool step_is_over() const { return found_ || checker_.cost_bytes() >= step_ends_at_; }
+  Checker::Repairs repairs() const { return options_.repair ? Checker::Repairs::all : Checker::Repairs::seals; }
+  void count(const Coverage& coverage);
   void note(Position& position, Verdict verdict, std::string path);
   Task<Result<Visited>> visit(Position& position, const Subject& subject, std::string path);
   // These three return true at the end of their stage.
@@ -69,6 +73,9 @@ class Scrub {
   Checker checker_;
   std::uint64_t step_ends_at_ = 0;
   std::optional<Verdict> found_;
+  Coverage coverage_;
+  bool has_begun_ = false;
+  bool has_sealed_ = false;
   /// For speed only, and bounded: an inode that is missing here is checked twice.
   static constexpr std::size_t kSeenPerChunk = 256;
   std::unordered_map<std::uint64_t, std::bitset<kSeenPerChunk>> seen_;

@@ -26,6 +26,20 @@ struct Problem {
   std::string repair{};  ///< as an order: "set it to 3"
 };
 
+/// Counts metadata blocks.
+struct Coverage {
+  std::uint64_t blocks = 0;
+  std::uint64_t sealed = 0;        ///< of those
+  std::uint64_t newly_sealed = 0;  ///< of those, by this check
+  bool is_whole() const { return sealed == blocks; }
+  Coverage& operator+=(const Coverage& more) {
+    blocks += more.blocks;
+    sealed += more.sealed;
+    newly_sealed += more.newly_sealed;
+    return *this;
+  }
+};
+
 struct Verdict {
   /// A block of garbage can have hundreds of problems, and the first ones say enough.
   static constexpr std::size_t kMostListed = 16;
@@ -37,11 +51,13 @@ struct Verdict {
   std::uint64_t offset_bytes = 0;  ///< of the first unreadable data
   std::vector<Problem> problems{};
   std::vector<std::string> losses{};  ///< what the repair gives up; its blocks stay allocated
+  std::size_t unverified = 0;         ///< of those, blocks that stay in use with a new checksum
   Remedy remedy = Remedy::repair;
 
   bool is_gone = false;       ///< the inode or its name was removed
   bool is_directory = false;  ///< and a walk may enter it
   bool has_data = false;
+  Coverage coverage{};  ///< of an object without problems
   /// The file block at which the next check continues. A large file is checked in slices.
   std::optional<std::uint64_t> resume{};
 

@@ -71,6 +71,8 @@ Task<Result<>> FreeChunks::add_free(Group group, std::uint64_t region, ChunkSet&
     const auto block = blocks.span().subspan((index - first_block) * geometry.block_size(), geometry.block_size());
     const auto type = index == 0 ? ondisk::MetaType::resource_group : ondisk::MetaType::resource_group_bitmap;
     if (!ondisk::check_meta_header(block, group.header + index, type)) co_return Result<>{};
+    // A flipped bit could make a used block look free.
+    if (ondisk::is_failed(ondisk::seal_of(block, group.header + index))) co_return Result<>{};
     bitmap.append_range(
         block.last(index == 0 ? geometry.rgrp_first_bitmap_bytes() : geometry.rgrp_next_bitmap_bytes()));
   }

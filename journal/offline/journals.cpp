@@ -20,6 +20,7 @@ constexpr std::size_t kJournalsAtOnce = 16;
 struct NamedFiles {
   std::vector<OfflineDirent> journals;  ///< of jindex
   std::vector<OfflineDirent> locals;    ///< of per_node
+  BrokenSeals broken_seals;             ///< of jindex
 };
 
 /// ENOENT where there is no such name.
@@ -32,7 +33,7 @@ Result<BlockNo> find_name(const std::vector<OfflineDirent>& entries, std::string
 Task<Result<NamedFiles>> list_files(const VolumeReader& volume, const OfflineInode& master,
                                     const OfflineInode& jindex) {
   NamedFiles files;
-  CO_TRY(files.journals, co_await volume.list(jindex));
+  CO_TRY(files.journals, co_await volume.list(jindex, &files.broken_seals));
   std::erase_if(files.journals, [](const OfflineDirent& entry) { return !entry.name.starts_with("journal"); });
   CO_TRY(OfflineInode per_node, co_await volume.find(master, "per_node"));
   CO_TRY(files.locals, co_await volume.list(per_node));
@@ -62,16 +63,17 @@ Task<Result<std::vector<OfflineJournal>>> name_journals(const VolumeReader& volu
     if (!number) co_return fail_corrupt("jindex directory: no {} among {} journals", name, files.journals.size());
     Result<BlockNo> statfs = find_name(files.locals, fmt::format("statfs_change{}", id));
     if (!statfs) co_return fail_corrupt("per_node directory: no statfs_change{}", id);
-    journals.push_back({JournalId(id), *number, {}, *statfs});
+    journals.push_back({JournalId(id), *number, {}, *statfs, files.broken_seals});
   }
   co_return journals;
 }
 
-Task<Result<JournalMap>> read_map(const VolumeReader& volume, const OfflineJournal& journal) {
+Task<Result<OfflineJournal>> read_map(const VolumeReader& volume, OfflineJournal journal) {
   CO_TRY(const OfflineInode inode, co_await volume.read_inode(journal.inode));
-  Result<JournalMap> map = co_await map_journal(volume, inode);
+  Result<JournalMap> map = co_await map_journal(volume, inode, &journal.broken_seals);
   if (!map) co_return std::unexpected(map.error().within(fmt::format("journal{}", journal.id.value)));
-  co_return map;
+  journal.map = *std::move(map);
+  co_return journal;
 }
 
 template <class T>
@@ -94,13 +96,13 @@ Task<std::vector<Result<T>>> read_each(Executor& executor, const std::vector<Off
 
 }  // namespace
 
-Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineInode& inode) {
+Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineInode& inode, BrokenSeals* broken) {
   const std::uint64_t size = inode.size_bytes();
   if (size < kSmallestJournalBytes || size > kLargestJournalBytes || size % volume.geometry().block_size() != 0)
     co_return fail_corrupt("inode {}: {} bytes long, expected a journal of {} to {} bytes in whole blocks",
                            inode.number().value, size, kSmallestJournalBytes, kLargestJournalBytes);
   const std::uint64_t blocks = size >> volume.geometry().block_shift();
-  CO_TRY(std::vector<FileExtent> extents, co_await volume.map(inode, FileBlock(blocks)));
+  CO_TRY(std::vector<FileExtent> extents, co_await volume.map(inode, FileBlock(blocks), broken));
   JournalMap map;
   for (const FileExtent& extent : extents) {
     if (extent.first.value != map.size_blocks()) break;
@@ -113,11 +115,19 @@ Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineIn
 
 Task<Result<std::vector<OfflineJournal>>> find_journals(Executor& executor, const VolumeReader& volume) {
   CO_TRY(std::vector<OfflineJournal> journals, co_await name_journals(volume));
-  auto maps = co_await read_each<JournalMap>(executor, journals, std::bind_front(read_map, std::cref(volume)));
+  auto mapped = co_await read_each<OfflineJournal>(executor, journals, std::bind_front(read_map, std::cref(volume)));
   for (OfflineJournal& journal : journals) {
-    CO_TRY(journal.map, std::move(maps[journal.id.value]));
+    CO_TRY(journal, std::move(mapped[journal.id.value]));
   }
   co_return journals;
+}
+
+Task<std::vector<Result<JournalHead>>> find_heads(Executor& executor, const VolumeReader& volume,
+                                                  const std::vector<OfflineJournal>& journals) {
+  const auto search = [&](const OfflineJournal& journal) {
+    return find_head({executor, volume.device(), volume.geometry(), journal.map});
+  };
+  co_return co_await read_each<JournalHead>(executor, journals, search);
 }
 
 Task<Result<std::uint32_t>> count_journals(const VolumeReader& volume) {
@@ -166,30 +176,40 @@ struct ReplayOfAll {
   const std::vector<OfflineJournal>& journals;
   const std::vector<JournalMap>& maps;
   std::map<JournalId, ReplayReport> reports = {};
-  bool noted = false;                                 ///< the own journal says that there is work left
-  std::map<JournalId, JournalHead> clean_heads = {};  ///< of the journals that replay() has yet to see
+  bool noted = false;                           ///< the own journal says that there is work left
+  std::map<JournalId, JournalHead> heads = {};  ///< of the journals that replay() has yet to see
 
-  Task<Result<>> find_clean_heads();
+  bool is_wanted(const OfflineJournal& journal) const { return !options.only || journal.id == *options.only; }
+  Task<Result<>> look_at_all();
   Task<Result<>> replay(const OfflineJournal& journal, JournalEnd afterwards);
   Task<Result<>> note_work();
 };
 
 /// A search takes a dozen round trips, so all run at once. replay() repeats a failed one, and reports its error.
-Task<Result<>> ReplayOfAll::find_clean_heads() {
+Task<Result<>> ReplayOfAll::look_at_all() {
   for (const OfflineJournal& journal : journals)
-    if (options.before_reading) CO_TRY_VOID(co_await options.before_reading(journal.id));
-  const auto search = [this](const OfflineJournal& journal) {
-    return find_head({executor, volume.device(), volume.geometry(), journal.map});
-  };
-  const auto heads = co_await read_each<JournalHead>(executor, journals, search);
-  for (const OfflineJournal& journal : journals)
-    if (const auto& head = heads[journal.id.value]; head && head->clean()) clean_heads.emplace(journal.id, *head);
+    if (options.before_reading && is_wanted(journal)) CO_TRY_VOID(co_await options.before_reading(journal.id));
+  const auto found = co_await find_heads(executor, volume, journals);
+  std::vector<JournalHead> all;
+  for (const OfflineJournal& journal : journals) {
+    const Result<JournalHead>& head = found[journal.id.value];
+    if (!head) continue;
+    heads.emplace(journal.id, *head);
+    all.push_back(*head);
+  }
+  VolumeEpoch epoch = derive_epoch(all, options.only);
+  epoch.has_older_writer &= options.only.has_value();
+  for (const OfflineJournal& journal : journals) {
+    if (const Result<> mapped = journal.broken_seals.check(epoch.value); !mapped && is_wanted(journal))
+      co_return std::unexpected(mapped.error().within(fmt::format("journal{}", journal.id.value)));
+  }
+  if (options.on_epoch && all.size() == journals.size()) options.on_epoch(epoch);
   co_return Result<>{};
 }
 
 Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd afterwards) {
-  const auto known = clean_heads.extract(journal.id);
-  const bool only_reports = known && afterwards != JournalEnd::work_left_always;
+  const auto known = heads.extract(journal.id);
+  const bool only_reports = known && known.mapped().clean() && afterwards != JournalEnd::work_left_always;
   if (options.before_reading && !only_reports) CO_TRY_VOID(co_await options.before_reading(journal.id));
   ReplayJob job{.journal = {executor, volume.device(), volume.geometry(), journal.map},
                 .id = journal.id,
@@ -200,7 +220,7 @@ Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd aft
                 .dry_run = options.dry_run,
                 .afterwards = afterwards,
                 .log = log};
-  if (only_reports) job.head = known.mapped();
+  if (only_reports || (known && !options.before_reading)) job.head = known.mapped();
   if (options.own && journal.id != *options.own) job.before_writing = [this] { return note_work(); };
   CO_TRY(ReplayReport report, co_await replay_journal(std::move(job)));
   const bool work_left = report.head.has_work_left();
@@ -230,9 +250,12 @@ Task<Result<std::vector<OfflineReplay>>> replay_offline(Executor& executor, cons
   const std::vector<JournalMap> maps = maps_of(journals);
   if (options.on_mapped) std::ranges::for_each(maps, options.on_mapped);
   ReplayOfAll all{executor, volume, options, log, journals, maps};
-  if (!options.only && journals.size() > 1) CO_TRY_VOID(co_await all.find_clean_heads());
+  const bool needs_epoch = options.on_epoch || std::ranges::any_of(journals, [&all](const OfflineJournal& journal) {
+                             return all.is_wanted(journal) && !journal.broken_seals.empty();
+                           });
+  if (needs_epoch || (!options.only && journals.size() > 1)) CO_TRY_VOID(co_await all.look_at_all());
   for (const OfflineJournal& journal : journals) {
-    if ((options.only && journal.id != *options.only) || all.reports.contains(journal.id)) continue;
+    if (!all.is_wanted(journal) || all.reports.contains(journal.id)) continue;
     const bool work_left = options.leave_work || journal.id == options.own;
     CO_TRY_VOID(co_await all.replay(journal, work_left ? JournalEnd::work_left : JournalEnd::done));
   }

@@ -11,6 +11,7 @@
 #include "base/log.h"
 #include "base/result.h"
 #include "journal/journal_map.h"
+#include "journal/offline/volume_epoch.h"
 #include "journal/offline/volume_reader.h"
 #include "journal/replay.h"
 
@@ -22,6 +23,8 @@ struct OfflineJournal {
   BlockNo inode;
   JournalMap map;
   BlockNo local_statfs;  ///< dinode of statfs_changeN
+  /// Of the blocks that give the map. A wrong map would put the log into another file.
+  BrokenSeals broken_seals{};
 };
 
 /// All journals, in order of their numbers. Errors: corrupt where one has holes or a size that no journal has, where a
@@ -35,7 +38,12 @@ Task<Result<std::uint32_t>> count_journals(const VolumeReader& volume);
 Task<Result<std::vector<OfflineJournal>>> find_sound_journals(const VolumeReader& volume, bool& all);
 
 /// Where the blocks of a journal lie, whose inode this is. Corrupt: the size is none of a journal, or it has holes.
-Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineInode& inode);
+Task<Result<JournalMap>> map_journal(const VolumeReader& volume, const OfflineInode& inode,
+                                     BrokenSeals* broken = nullptr);
+
+/// Searches several journals at a time.
+Task<std::vector<Result<JournalHead>>> find_heads(Executor& executor, const VolumeReader& volume,
+                                                  const std::vector<OfflineJournal>& journals);
 
 /// The maps alone, as ReplayJob wants them.
 std::vector<JournalMap> maps_of(const std::vector<OfflineJournal>& journals);
@@ -54,6 +62,8 @@ struct OfflineReplayOptions {
   bool leave_work = false;
   /// Called for every journal of the volume.
   std::function<void(const JournalMap&)> on_mapped = {};
+  /// Gets the epoch that the volume has after the replay, unless the head of some journal cannot be found.
+  std::function<void(VolumeEpoch)> on_epoch = {};
 };
 
 struct OfflineReplay {

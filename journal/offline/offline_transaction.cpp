@@ -14,6 +14,7 @@ Task<Result<std::span<std::byte>>> OfflineTransaction::change(BlockNo block) {
   auto found = blocks_.find(block);
   if (found == blocks_.end()) {
     CO_TRY(AlignedBuffer bytes, co_await volume_.read_block(block));
+    broken_seals_.note(bytes.span(), block);
     found = blocks_.emplace(block, std::move(bytes)).first;
   }
   co_return found->second.span();
@@ -54,14 +55,27 @@ Task<Result<bool>> complete_cut_off_commit(Executor& executor, const VolumeReade
   co_return true;
 }
 
+Task<Result<Epoch>> OfflineTransaction::verify(Executor& executor) {
+  if (journals_.empty()) {
+    CO_TRY(journals_, co_await look_at_clean_journals(executor, volume_));
+  }
+  if (journals_.empty()) co_return fail(ENOENT, "{}: the volume has no journal", volume_.device().name());
+  std::vector<JournalHead> heads;
+  heads.reserve(journals_.size());
+  for (const OfflineReplay& look : journals_)
+    heads.push_back(look.report.head);
+  const Epoch epoch = derive_epoch(heads).value;
+  CO_TRY_VOID(broken_seals_.check(epoch));
+  co_return epoch;
+}
+
 Task<Result<>> OfflineTransaction::commit(Executor& executor, WallTime now, Logger log) {
-  CO_TRY(const auto looks, co_await look_at_clean_journals(executor, volume_));
-  if (looks.empty()) co_return fail(ENOENT, "{}: the volume has no journal", volume_.device().name());
+  CO_TRY(const Epoch epoch, co_await verify(executor));
   const Geometry& geometry = volume_.geometry();
   Device& device = volume_.device();
   const JournalId first(0);
-  const OfflineJournal& journal = looks.front().journal;
-  const ReplayReport& report = looks.front().report;
+  const OfflineJournal& journal = journals_.front().journal;
+  const ReplayReport& report = journals_.front().report;
   const JournalMap& map = journal.map;
 
   AlignedBuffer descriptor(geometry.block_size());
@@ -80,8 +94,11 @@ Task<Result<>> OfflineTransaction::commit(Executor& executor, WallTime now, Logg
     return offset;
   };
   std::size_t index = 0;
-  for (const auto& [number, bytes] : blocks_)
+  for (auto& [number, bytes] : blocks_) {
     numbers[index++] = number.value;
+    seal(bytes.span(), number, epoch);
+  }
+  seal_log_block(descriptor.span(), position);
   CO_TRY_VOID(co_await device.write(next_place(), descriptor.span(), WriteMode::cached));
   for (const auto& [number, bytes] : blocks_)
     CO_TRY_VOID(co_await device.write(next_place(), bytes.span(), WriteMode::cached));
@@ -98,7 +115,8 @@ Task<Result<>> OfflineTransaction::commit(Executor& executor, WallTime now, Logg
                          .tail = report.next_block,
                          .block = position,
                          .time = now,
-                         .extras = {}});
+                         .extras = {},
+                         .mark = {.lineage = report.head.mark.lineage, .epoch = epoch}});
   // With this header the changes are made, whatever happens.
   CO_TRY_VOID(co_await device.write(next_place(), header.span(), WriteMode::write_through));
   CO_TRY_VOID(co_await replay_offline(executor, volume_, {.only = first, .leave_work = work_left}, log));

@@ -9,6 +9,7 @@
 #include "base/log.h"
 #include "base/memory/aligned_buffer.h"
 #include "base/result.h"
+#include "journal/offline/journals.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {
@@ -21,6 +22,9 @@ class OfflineTransaction {
   const VolumeReader& volume() const { return volume_; }
   /// The block as this transaction has it, for reading and changing. Stays valid until the commit.
   Task<Result<std::span<std::byte>>> change(BlockNo block);
+  /// Returns the epoch, for blocks that the caller writes itself. It fails like commit() if a journal is dirty, or if a
+  /// block was damaged before its change.
+  Task<Result<ondisk::Epoch>> verify(Executor& executor);
   /// Logs what was changed and replays it; afterwards it is stable and the journal clean. All journals were clean
   /// before (EBUSY). EFBIG for more blocks than one log descriptor names.
   Task<Result<>> commit(Executor& executor, WallTime now, Logger log);
@@ -28,6 +32,8 @@ class OfflineTransaction {
  private:
   const VolumeReader& volume_;
   std::map<BlockNo, AlignedBuffer> blocks_;
+  BrokenSeals broken_seals_;
+  std::vector<OfflineReplay> journals_;  ///< after verify()
 };
 
 /// Makes the changes of a commit() that was cut off once they were logged; false: there was none. No node has mounted

@@ -36,6 +36,16 @@ Result<> add_dirents(std::span<const std::byte> block, BlockNo address, std::vec
 
 }  // namespace
 
+void BrokenSeals::note(std::span<const std::byte> block, BlockNo address) {
+  if (is_failed(seal_of(block, address))) errors_.emplace(epoch_of(block), seal_error(block, address));
+}
+
+Result<> BrokenSeals::check(Epoch epoch) const {
+  for (const auto& [in_seal, error] : errors_)
+    if (is_same_epoch(in_seal, epoch)) return std::unexpected(error);
+  return {};
+}
+
 bool OfflineInode::is_directory() const {
   return S_ISDIR(dinode().mode);
 }
@@ -75,6 +85,7 @@ struct VolumeReader::TreeWalk {
   std::uint64_t end;          ///< file blocks wanted: those below
   std::uint64_t blocks_left;  ///< more visits than the volume has blocks: the tree joins itself
   std::vector<FileExtent> extents;
+  BrokenSeals* broken;
 
   void add(FileBlock position, BlockNo block) {
     if (!extents.empty()) {
@@ -117,6 +128,9 @@ Task<Result<>> VolumeReader::walk_tree(TreeWalk& walk, BlockNo holder, std::span
         const std::span<const std::byte> indirect = unvisited.first(geometry().block_size());
         unvisited = unvisited.subspan(indirect.size());
         CO_TRY_VOID(check_meta_header(indirect, block, MetaType::indirect));
+        // A misplaced block is damage in any epoch.
+        CO_TRY_VOID(check_seal(indirect, block, Epoch()));
+        if (walk.broken != nullptr) walk.broken->note(indirect, block);
         CO_TRY_VOID(
             co_await walk_tree(walk, block, ondisk::pointers(indirect, sizeof(MetaHeader)), height - 1, position));
       }
@@ -126,8 +140,10 @@ Task<Result<>> VolumeReader::walk_tree(TreeWalk& walk, BlockNo holder, std::span
   co_return Result<>();
 }
 
-Task<Result<std::vector<FileExtent>>> VolumeReader::map(const OfflineInode& inode, FileBlock end) const {
-  TreeWalk walk{inode.number(), end.value, volume_blocks(), {}};
+Task<Result<std::vector<FileExtent>>> VolumeReader::map(const OfflineInode& inode, FileBlock end,
+                                                        BrokenSeals* broken) const {
+  TreeWalk walk{inode.number(), end.value, volume_blocks(), {}, broken};
+  if (broken != nullptr) broken->note(inode.block(), inode.number());
   if (inode.dinode().height > 0)
     CO_TRY_VOID(co_await walk_tree(walk, inode.number(), ondisk::pointers(inode.block(), sizeof(Dinode)),
                                    inode.dinode().height, 0));
@@ -167,7 +183,8 @@ Task<Result<std::vector<std::byte>>> VolumeReader::read_contents(const OfflineIn
   co_return contents;
 }
 
-Task<Result<>> VolumeReader::list_leaves(const OfflineInode& directory, std::vector<OfflineDirent>& entries) const {
+Task<Result<>> VolumeReader::list_leaves(const OfflineInode& directory, std::vector<OfflineDirent>& entries,
+                                         BrokenSeals* broken) const {
   const std::uint32_t depth = directory.dinode().depth;
   CO_TRY(std::vector<std::byte> table, co_await read_contents(directory, std::uint64_t{8} << kDirMaxDepth));
   // A leaf stands in consecutive slots, so it comes up again only behind itself.
@@ -182,6 +199,7 @@ Task<Result<>> VolumeReader::list_leaves(const OfflineInode& directory, std::vec
         co_return fail_corrupt("directory {}: more leaves than the volume has blocks", directory.number().value);
       CO_TRY(AlignedBuffer block, co_await read_block(leaf));
       CO_TRY_VOID(check_leaf(block.span(), leaf, depth));
+      if (broken != nullptr) broken->note(block.span(), leaf);
       CO_TRY_VOID(add_dirents(block.span(), leaf, entries));
       leaf = BlockNo(view<Leaf>(block.span()).next);
     }
@@ -189,11 +207,15 @@ Task<Result<>> VolumeReader::list_leaves(const OfflineInode& directory, std::vec
   co_return Result<>();
 }
 
-Task<Result<std::vector<OfflineDirent>>> VolumeReader::list(const OfflineInode& directory) const {
+Task<Result<std::vector<OfflineDirent>>> VolumeReader::list(const OfflineInode& directory, BrokenSeals* broken) const {
   if (!directory.is_directory()) co_return fail(ENOTDIR, "inode {} is not a directory", directory.number().value);
   std::vector<OfflineDirent> entries;
-  CO_TRY_VOID(directory.is_hashed_directory() ? co_await list_leaves(directory, entries)
-                                              : add_dirents(directory.block(), directory.number(), entries));
+  if (broken != nullptr) broken->note(directory.block(), directory.number());
+  if (directory.is_hashed_directory()) {
+    CO_TRY_VOID(co_await list_leaves(directory, entries, broken));
+  } else {
+    CO_TRY_VOID(add_dirents(directory.block(), directory.number(), entries));
+  }
   co_return entries;
 }
 

@@ -6,6 +6,7 @@
 #pragma once
 
 #include <cstdint>
+#include <map>
 #include <span>
 #include <string>
 #include <string_view>
@@ -16,6 +17,7 @@
 #include "base/memory/aligned_buffer.h"
 #include "base/ondisk/geometry.h"
 #include "base/ondisk/layout.h"
+#include "base/ondisk/seal.h"
 #include "base/ondisk/validate.h"
 #include "base/result.h"
 #include "base/strong.h"
@@ -53,6 +55,18 @@ struct OfflineDirent {
   std::uint16_t type;  ///< DT_*
 };
 
+/// Notes broken seals for a reader that does not know the volume's epoch yet.
+class BrokenSeals {
+ public:
+  void note(std::span<const std::byte> block, BlockNo address);
+  /// Fails if one of them is damage.
+  Result<> check(ondisk::Epoch epoch) const;
+  bool empty() const { return errors_.empty(); }
+
+ private:
+  std::map<ondisk::Epoch, Error> errors_;  ///< the first of each epoch
+};
+
 class VolumeReader {
  public:
   /// Reads and checks the superblock. EINVAL where the device holds no GFS2 volume, or cannot hold one of that block
@@ -69,11 +83,14 @@ class VolumeReader {
   Task<Result<OfflineInode>> read_inode(BlockNo number) const;
 
   /// Where the file's blocks below file block `end` lie; holes are left out. Nothing for stuffed files.
-  Task<Result<std::vector<FileExtent>>> map(const OfflineInode& inode, FileBlock end) const;
+  /// `broken` gets the seals of the dinode and of the indirect blocks.
+  Task<Result<std::vector<FileExtent>>> map(const OfflineInode& inode, FileBlock end,
+                                            BrokenSeals* broken = nullptr) const;
   /// The whole contents; EFBIG if there are more than `limit_bytes`. Of a hashed directory: its table.
   Task<Result<std::vector<std::byte>>> read_contents(const OfflineInode& inode, std::uint64_t limit_bytes) const;
-  /// All entries, "." and ".." too, in the order in which they are stored. ENOTDIR.
-  Task<Result<std::vector<OfflineDirent>>> list(const OfflineInode& directory) const;
+  /// All entries, "." and ".." too, in the order in which they are stored. ENOTDIR. `broken` gets the seals of the
+  /// dinode and of the leaves.
+  Task<Result<std::vector<OfflineDirent>>> list(const OfflineInode& directory, BrokenSeals* broken = nullptr) const;
   /// The inode of that name. ENOENT, ENOTDIR.
   Task<Result<OfflineInode>> find(const OfflineInode& directory, std::string name) const;
   /// A file below the master directory, such as "jindex" or "per_node/statfs_change0".
@@ -85,7 +102,8 @@ class VolumeReader {
       : device_(&device), superblock_(std::move(superblock)) {}
   Task<Result<>> walk_tree(TreeWalk& walk, BlockNo holder, std::span<const ondisk::be64> pointers, std::uint32_t height,
                            std::uint64_t first) const;
-  Task<Result<>> list_leaves(const OfflineInode& directory, std::vector<OfflineDirent>& entries) const;
+  Task<Result<>> list_leaves(const OfflineInode& directory, std::vector<OfflineDirent>& entries,
+                             BrokenSeals* broken) const;
 
   Device* device_;
   ondisk::SuperblockInfo superblock_;

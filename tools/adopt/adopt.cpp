@@ -29,7 +29,7 @@ FileTree area_tree(const VolumeReader& volume, BlockNo dinode) {
 
 /// Writes the file's blocks, which are free and to which nothing points yet.
 Task<Result<>> write_area_file(const VolumeReader& volume, const FileTree& tree, std::uint64_t formal_ino, WallTime now,
-                               cluster::Header header) {
+                               cluster::Header header, Epoch epoch) {
   const Geometry& geometry = volume.geometry();
   const std::size_t block_size = geometry.block_size();
   AlignedBuffer file(tree.blocks() * block_size);
@@ -38,6 +38,8 @@ Task<Result<>> write_area_file(const VolumeReader& volume, const FileTree& tree,
                          cluster::area_file_bytes(geometry.block_size()), now, block(tree.dinode()));
   for (BlockNo address = tree.dinode() + 1; address < tree.first_data(); ++address)
     tree.fill_indirect(address, block(address));
+  for (BlockNo address = tree.dinode(); address < tree.first_data(); ++address)
+    seal(block(address), address, epoch);
   const std::uint64_t file_begin = geometry.offset_bytes(tree.dinode());
   const std::uint64_t area_begin = cluster::area_offset_in(geometry.offset_bytes(tree.first_data()));
   const AlignedBuffer contents = ClusterArea::new_contents(header);
@@ -134,6 +136,10 @@ Task<Result<bool>> split_master_leaf(AdoptionContext context, const VolumeReader
   CO_TRY_VOID(check_leaf_block(upper.span(), full, volume.geometry()));
   const std::uint32_t depth = view<Leaf>(upper.span()).depth + 1u;
   if (depth > table_depth || view<Leaf>(upper.span()).next != 0) co_return false;
+  CO_TRY(const BlockNo added, co_await find_free_run(volume, 2));
+  CO_TRY_VOID(co_await mark_run(transaction, added, 2, true, 0));
+  CO_TRY(const Epoch epoch, co_await transaction.verify(context.executor));
+  CO_TRY_VOID(check_seal(upper.span(), full, epoch));
 
   AlignedBuffer lower(volume.geometry().block_size());
   initialize_leaf(lower.span(), master.number(), depth, 1);
@@ -143,7 +149,8 @@ Task<Result<bool>> split_master_leaf(AdoptionContext context, const VolumeReader
   view<Leaf>(upper.span()).depth = static_cast<std::uint16_t>(depth);
   // A replay finds the journal through this directory, so its names must be readable after any subset of the writes.
   // Both halves therefore go to free blocks first, and one write of the dinode switches to them.
-  CO_TRY(const BlockNo added, co_await find_free_run(volume, 2));
+  seal(lower.span(), added, epoch);
+  seal(upper.span(), added + 1, epoch);
   Device& device = volume.device();
   CO_TRY_VOID(co_await device.write(volume.geometry().offset_bytes(added), lower.span(), WriteMode::cached));
   CO_TRY_VOID(co_await device.write(volume.geometry().offset_bytes(added + 1), upper.span(), WriteMode::cached));
@@ -151,7 +158,6 @@ Task<Result<bool>> split_master_leaf(AdoptionContext context, const VolumeReader
   for (std::uint32_t i = 0; i < 2 * half; ++i)
     table[first + i] = added.value + i / half;
   view<Dinode>(dinode).blocks = view<Dinode>(dinode).blocks + 1;
-  CO_TRY_VOID(co_await mark_run(transaction, added, 2, true, 0));
   CO_TRY_VOID(co_await mark_run(transaction, full, 1, false, 0));
   CO_TRY_VOID(co_await change_totals(transaction, -1, 0));
   CO_TRY_VOID(co_await transaction.commit(context.executor, context.now, context.log));
@@ -182,7 +188,8 @@ Task<Result<>> add_area(AdoptionContext context, const VolumeReader& volume, clu
                                      DirectoryEntry{.address = first, .formal_number = formal_ino, .type = DT_REG}));
   CO_TRY_VOID(co_await mark_run(transaction, first, blocks, true));
   CO_TRY_VOID(co_await change_totals(transaction, -static_cast<std::int64_t>(blocks), 1));
-  CO_TRY_VOID(co_await write_area_file(volume, tree, formal_ino, context.now, header));
+  CO_TRY(const Epoch epoch, co_await transaction.verify(context.executor));
+  CO_TRY_VOID(co_await write_area_file(volume, tree, formal_ino, context.now, header, epoch));
   co_return co_await transaction.commit(context.executor, context.now, context.log);
 }
 

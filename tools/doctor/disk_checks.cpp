@@ -34,6 +34,7 @@
 #include "journal/offline/recorded_damage.h"
 #include "journal/offline/volume_size.h"
 #include "tools/adopt/group_blocks.h"
+#include "tools/doctor/checksum_check.h"
 #include "tools/doctor/host_checks.h"
 
 namespace corral::doctor {
@@ -275,6 +276,7 @@ Task<std::optional<ClusterFacts>> DiskLook::run() {
   look_at_blocks(*volume);
   co_await look_at_size(*volume);
   co_await look_at_damage(*volume);
+  co_await check_checksums(executor_, *volume, findings_);
   std::optional<ClusterFacts> facts = co_await look_at_cluster(*volume);
   const auto occupied = facts ? std::optional(facts->occupied.size()) : std::nullopt;
   co_await look_at_journals(*volume, occupied);

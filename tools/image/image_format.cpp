@@ -24,6 +24,7 @@ constexpr std::uint32_t kFrameMagic = 0x434D4946;  // "CMIF"
 constexpr std::uint32_t kNodesLived = 1;
 constexpr std::uint32_t kContentsKept = 2;
 constexpr std::uint32_t kBlanked = 4;
+constexpr std::uint32_t kSealsKept = 8;
 /// Blocks of zeros and repeated structures shrink as well at a low level as at a high one.
 constexpr int kCompressionLevel = 3;
 
@@ -111,7 +112,7 @@ std::vector<std::byte> encode_header(const Header& header) {
   out.version = kFormatVersion;
   out.block_size = header.block_size;
   out.flags = (header.nodes_lived ? kNodesLived : 0) | (header.contents_kept ? kContentsKept : 0) |
-              (header.blanked ? kBlanked : 0);
+              (header.blanked ? kBlanked : 0) | (header.seals_kept ? kSealsKept : 0);
   out.device_bytes = header.device_bytes;
   out.saved_at_seconds = header.saved_at_seconds;
   out.crc = crc_of_header(bytes);
@@ -138,7 +139,8 @@ Result<Header> decode_header(std::span<const std::byte> bytes) {
                 .saved_at_seconds = in.saved_at_seconds,
                 .nodes_lived = (in.flags & kNodesLived) != 0,
                 .contents_kept = (in.flags & kContentsKept) != 0,
-                .blanked = (in.flags & kBlanked) != 0};
+                .blanked = (in.flags & kBlanked) != 0,
+                .seals_kept = (in.flags & kSealsKept) != 0};
 }
 
 std::uint32_t frame_blocks(std::uint32_t block_size) {

@@ -25,6 +25,7 @@ struct Header {
   bool nodes_lived = false;            ///< taken while nodes used the volume: it may not be consistent
   bool contents_kept = false;          ///< contents that stand in metadata are there
   bool blanked = false;                ///< symlink targets and values of extended attributes are not
+  bool seals_kept = false;             ///< omitted contents have not broken the seals of their blocks
 
   bool operator==(const Header&) const = default;
 };

@@ -8,6 +8,7 @@
 
 #include "base/ondisk/crc.h"
 #include "base/ondisk/ea_walker.h"
+#include "base/ondisk/seal.h"
 #include "fs/fsck/dinode_mend.h"
 
 namespace corral::image {
@@ -59,9 +60,7 @@ void blank_attributes(std::span<std::byte> block) {
   }
 }
 
-}  // namespace
-
-void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options) {
+void filter_contents(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options) {
   if (is_dinode(block, number)) return filter_dinode(block, system, options);
   switch (view<MetaHeader>(block).meta_type()) {
     case MetaType::ea_block:
@@ -73,6 +72,25 @@ void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, Fi
     default:
       break;
   }
+}
+
+}  // namespace
+
+void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options) {
+  const std::uint32_t syndrome = seal_syndrome(block);
+  filter_contents(block, number, system, options);
+  set_seal_syndrome(block, syndrome);
+}
+
+void renew_filtered_seal(std::span<std::byte> block, FilterOptions options) {
+  if (view<MetaHeader>(block).magic != kMagic) return;
+  const auto& dinode = view<Dinode>(block);
+  const MetaType type = dinode.header.meta_type();
+  const bool is_stuffed = type == MetaType::dinode && dinode.height == 0 && (dinode.flags & kDinodeSystem) == 0;
+  const bool is_blanked =
+      type == MetaType::ea_block || type == MetaType::ea_data || (is_stuffed && S_ISLNK(dinode.mode));
+  const bool has_contents = is_stuffed && !holds_names(block) && !S_ISLNK(dinode.mode);
+  if ((is_blanked && options.blank) || (has_contents && !options.keep_contents)) set_seal_syndrome(block, 0);
 }
 
 bool looks_like_metadata(std::span<const std::byte> block) {
@@ -95,9 +113,12 @@ void replace_secret(std::span<std::byte> block, const cluster::Secret& replaceme
     std::vector<std::byte> record(cluster::kRecordBytes);
     const std::uint32_t without = crc32c(record);
     std::ranges::transform(secret, wanted, record.begin() + kSecretOffset, std::bit_xor());
+    const std::uint32_t syndrome = seal_syndrome(block);
     auto& crc = view<be32>(block, at + kCrcOffset);
     crc = crc.value() ^ crc32c(record) ^ without;
     std::ranges::copy(wanted, secret.begin());
+    // A small file may hold a copy of the header.
+    if (looks_like_metadata(block)) set_seal_syndrome(block, syndrome);
   }
 }
 

@@ -19,8 +19,12 @@ struct FilterOptions {
 
 /// Overwrites what is not to be saved of a block that begins as metadata: contents of short files that are not the
 /// system's with zeros, and, with `blank`, targets with x and values with zeros; lengths stay. Any bytes will do.
+/// The seal stays as right or wrong as it was.
 /// `number`: the block's own. `system`: the dinode of a system file, whatever its flags say.
 void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options);
+
+/// For an image whose saver knew no seals: makes the seal intact if `options` may have changed the block.
+void renew_filtered_seal(std::span<std::byte> block, FilterOptions options);
 
 /// Of a block that something takes for metadata: whether it is, or was before one field of its header was damaged.
 bool looks_like_metadata(std::span<const std::byte> block);

@@ -15,6 +15,7 @@ class Restoring {
  public:
   Restoring(Device& device, Header header, const RestoreOptions& options)
       : device_(device),
+        header_(header),
         options_(options),
         geometry_(header.block_size),
         buffer_(std::max<std::size_t>(kFrameContentBytes, header.block_size), false),
@@ -28,6 +29,7 @@ class Restoring {
   Task<Result<>> write_run(BlockNo first, std::span<const std::byte> contents);
 
   Device& device_;
+  const Header header_;
   const RestoreOptions& options_;
   ondisk::Geometry geometry_;
   AlignedBuffer buffer_;
@@ -57,7 +59,11 @@ Task<Result<>> Restoring::write_run(BlockNo first, std::span<const std::byte> co
   if (options_.empty_device && is_empty(contents)) co_return Result<>{};
   const std::span<std::byte> aligned = buffer_.span().first(contents.size());
   std::ranges::copy(contents, aligned.begin());
-  replace_secret(aligned, options_.secret);
+  for (std::size_t at = 0; at < aligned.size(); at += geometry_.block_size()) {
+    const std::span<std::byte> block = aligned.subspan(at, geometry_.block_size());
+    if (!header_.seals_kept) renew_filtered_seal(block, {header_.contents_kept, header_.blanked});
+    replace_secret(block, options_.secret);
+  }
   co_return co_await device_.write(geometry_.offset_bytes(first), aligned, WriteMode::cached);
 }
 

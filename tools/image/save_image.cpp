@@ -135,7 +135,8 @@ Task<Result<SaveReport>> save_metadata(Executor& executor, Device& device, SaveO
                       .saved_at_seconds = options.now_seconds,
                       .nodes_lived = options.nodes_lived,
                       .contents_kept = options.filter.keep_contents,
-                      .blanked = options.filter.blank};
+                      .blanked = options.filter.blank,
+                      .seals_kept = true};
   ImageWriter writer(std::move(sink), header);
   CO_TRY_VOID(writer.begin());
   Saving saving(readable, selection, options, writer);

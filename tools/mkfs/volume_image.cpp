@@ -12,6 +12,7 @@
 #include "base/ondisk/checksum.h"
 #include "base/ondisk/dinode_times.h"
 #include "base/ondisk/new_journal.h"
+#include "base/ondisk/seal.h"
 #include "base/ondisk/text_field.h"
 #include "dlm/cluster/area/area.h"
 
@@ -228,6 +229,23 @@ std::vector<WrittenRange> VolumeImage::written_ranges() const {
 }
 
 void VolumeImage::fill(BlockNo address, std::span<std::byte> block) const {
+  fill_contents(address, block);
+  const auto& header = view<MetaHeader>(block);
+  if (header.magic == kMagic && header.meta_type() != MetaType::log_header && !is_plain_data(address))
+    seal(block, address, kFirstEpoch);
+}
+
+/// The data of the cluster area and of the rindex, which has no header whatever it looks like.
+bool VolumeImage::is_plain_data(BlockNo address) const {
+  const auto is_data_of = [address](const FileTree& tree) {
+    return tree.contains(address) && address >= tree.first_data();
+  };
+  const SystemFiles& system = placement_.system;
+  return (system.cluster_area && is_data_of(*system.cluster_area)) ||
+         (system.rindex_data_blocks != 0 && is_data_of(FileTree(geometry(), system.rindex, system.rindex_data_blocks)));
+}
+
+void VolumeImage::fill_contents(BlockNo address, std::span<std::byte> block) const {
   const auto& groups = placement_.groups;
   auto behind = std::upper_bound(groups.begin(), groups.end(), address,
                                  [](BlockNo place, const PlacedGroup& group) { return place < group.addr; });

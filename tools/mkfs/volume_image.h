@@ -56,6 +56,8 @@ class VolumeImage {
   void keep_stuffed(const ondisk::InodeIdentity& inode, std::uint32_t payload_format,
                     std::span<const std::byte> contents);
 
+  void fill_contents(BlockNo address, std::span<std::byte> block) const;
+  bool is_plain_data(BlockNo address) const;
   void fill_group_block(const PlacedGroup& group, std::uint64_t index, std::span<std::byte> block) const;
   void fill_bitmap(const PlacedGroup& group, std::uint64_t first_data_block, std::span<std::byte> bytes) const;
   void fill_node_block(std::size_t node, BlockNo address, std::span<std::byte> block) const;

@@ -62,6 +62,15 @@ struct ScrubStart {
 };
 JSON_KEYS(ScrubStart, volume, inodes, position)
 
+/// Counts metadata blocks.
+struct ScrubChecksums {
+  std::uint64_t blocks = 0;
+  std::uint64_t covered = 0;
+  std::uint64_t added = 0;
+  Nullable<std::string> obstacle{};  ///< why missing checksums could not be added
+};
+JSON_KEYS(ScrubChecksums, blocks, covered, added, obstacle)
+
 struct ScrubStep {
   std::vector<std::uint64_t> position{};
   std::string stage{};
@@ -69,7 +78,8 @@ struct ScrubStep {
   std::uint64_t cost_bytes = 0;
   Nullable<ScrubFinding> finding{};
   std::optional<Damage> damage{};  ///< at the stage "done"
+  ScrubChecksums checksums{};      ///< of this step
 };
-JSON_KEYS(ScrubStep, position, stage, checked, cost_bytes, finding, damage)
+JSON_KEYS(ScrubStep, position, stage, checked, cost_bytes, finding, damage, checksums)
 
 }  // namespace corral::reports

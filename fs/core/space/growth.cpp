@@ -69,9 +69,11 @@ Task<Result<>> Allocator::Impl::write_groups(std::span<const PlannedGroup> plann
   for (const PlannedGroup& group : planned) {
     if (stop.stop_requested()) co_return fail(ECANCELED, "{}: growing was interrupted", volume.device.name());
     AlignedBuffer buffer(std::size_t{group.shape.length} * block_size);
-    for (std::uint32_t i = 0; i < group.shape.length; ++i)
-      ondisk::fill_group_block(buffer.span().subspan(std::size_t{i} * block_size, block_size), i, group.address,
-                               group.shape, group.skip);
+    for (std::uint32_t i = 0; i < group.shape.length; ++i) {
+      const std::span<std::byte> block = buffer.span().subspan(std::size_t{i} * block_size, block_size);
+      ondisk::fill_group_block(block, i, group.address, group.shape, group.skip);
+      ondisk::seal(block, group.address + i, volume.epoch());
+    }
     CO_TRY_VOID(
         co_await volume.device.write(volume.geometry.offset_bytes(group.address), buffer.span(), WriteMode::cached));
   }

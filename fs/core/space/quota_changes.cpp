@@ -24,11 +24,22 @@ Task<Result<std::vector<QuotaChanges::Change>>> QuotaChanges::open(LockedInode l
     co_return fail_corrupt("quota_change file, inode {}: {} bytes, expected whole blocks, at most {} bytes",
                            locked.address().value, size, kMaxFileBytes);
   std::vector<Change> changes;
-  CO_TRY_VOID(co_await read_system_file(volume_, tree_, locked,
-                                        [&](std::span<const std::byte> piece) { return read_slots(piece, changes); }));
+  // The cache judges the seals. A damaged block may seem to have no changes.
+  std::vector<std::uint32_t> doubtful;
+  const auto take = [&](std::span<const std::byte> piece, BlockNo start) {
+    const std::size_t block_size = volume_.geometry.block_size();
+    for (std::uint32_t i = 0; i < piece.size() / block_size; ++i) {
+      const ondisk::Seal seal = ondisk::seal_of(piece.subspan(i * block_size, block_size), start + i);
+      if (is_failed(seal)) doubtful.push_back(next_to_load_ + i);
+    }
+    return read_slots(piece, changes);
+  };
+  CO_TRY_VOID(co_await read_system_file(volume_, tree_, locked, take));
   blocks_.resize(size >> volume_.geometry.block_shift());
   next_to_load_ = 0;
   inode_ = std::move(locked);
+  for (const std::uint32_t block : doubtful)
+    CO_TRY_VOID(co_await load(block));
   for (const Change& change : changes)
     CO_TRY_VOID(co_await load(change.slot / per_block()));
   co_return changes;

@@ -76,14 +76,15 @@ Task<Result<std::vector<ondisk::ResourceGroupIndexEntry>>> ResourceGroups::read_
   std::vector<Entry> entries;
   // Entries may straddle the pieces in which the file is read.
   std::vector<std::byte> carry;
-  CO_TRY_VOID(co_await read_system_file(volume_, *tree_, rindex, [&](std::span<const std::byte> piece) -> Result<> {
-    carry.insert(carry.end(), piece.begin(), piece.end());
-    const std::size_t whole = carry.size() / sizeof(Entry) * sizeof(Entry);
-    for (std::size_t at = 0; at < whole; at += sizeof(Entry))
-      entries.push_back(ondisk::view<Entry>(carry, at));
-    carry.erase(carry.begin(), carry.begin() + static_cast<std::ptrdiff_t>(whole));
-    return {};
-  }));
+  CO_TRY_VOID(
+      co_await read_system_file(volume_, *tree_, rindex, [&](std::span<const std::byte> piece, BlockNo) -> Result<> {
+        carry.insert(carry.end(), piece.begin(), piece.end());
+        const std::size_t whole = carry.size() / sizeof(Entry) * sizeof(Entry);
+        for (std::size_t at = 0; at < whole; at += sizeof(Entry))
+          entries.push_back(ondisk::view<Entry>(carry, at));
+        carry.erase(carry.begin(), carry.begin() + static_cast<std::ptrdiff_t>(whole));
+        return {};
+      }));
   co_return entries;
 }
 

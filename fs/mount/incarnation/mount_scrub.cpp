@@ -3,6 +3,7 @@
 #include "base/ondisk/field_table.h"
 #include "base/quoted.h"
 #include "fs/core/space/shared_totals.h"
+#include "fs/scrub/sealing.h"
 
 namespace corral {
 
@@ -119,6 +120,10 @@ Task<Result<json>> MountScrub::step(const json& sent) {
                            .checked = position.inodes,
                            .cost_bytes = run->cost_bytes() - cost_before,
                            .finding = found ? std::optional(describe_verdict(*found)) : std::nullopt};
+  const scrub::Coverage& coverage = run->coverage();
+  reply.checksums = {.blocks = coverage.blocks, .covered = coverage.sealed, .added = coverage.newly_sealed};
+  if (const std::string_view obstacle = scrub::obstacle_to_sealing(fs_); !coverage.is_whole() && !obstacle.empty())
+    reply.checksums.obstacle = std::string(obstacle);
   if (position.stage == ScrubStage::done) {
     reply.damage = summarize_damage(damage());
   } else {

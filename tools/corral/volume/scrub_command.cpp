@@ -91,8 +91,9 @@ struct ScrubState {
   std::vector<ScrubFinding> findings{};
   std::uint64_t found = 0;
   std::uint64_t repaired = 0;
+  reports::ScrubChecksums checksums{};
 };
-JSON_KEYS(ScrubState, run, position, findings, found, repaired)
+JSON_KEYS(ScrubState, run, position, findings, found, repaired, checksums)
 
 class ScrubRun {
  public:
@@ -117,6 +118,7 @@ class ScrubRun {
       TRY(const auto reply, reply_as<reports::ScrubStep>(mount_.command(request)));
       state_.position = reply.position;
       if (reply.finding) take(*reply.finding);
+      take(reply.checksums);
       if (reply.damage) return finish(*reply.damage, reply.checked, path.empty());
       if (begun - saved >= kBetweenSaves || (arguments_.repair && reply.finding)) {
         save();
@@ -176,6 +178,28 @@ class ScrubRun {
     show(finding);
   }
 
+  void take(const reports::ScrubChecksums& step) {
+    reports::ScrubChecksums& all = state_.checksums;
+    all.blocks += step.blocks;
+    all.covered += step.covered;
+    all.added += step.added;
+    if (step.obstacle) all.obstacle = step.obstacle;
+  }
+
+  /// A mount of an older release counts nothing.
+  void show_checksums() const {
+    const reports::ScrubChecksums& all = state_.checksums;
+    if (all.blocks == 0) return;
+    fmt::print("Checksums cover {} of {} ({}%).\n", all.covered, counted(all.blocks, "metadata block"),
+               100 * all.covered / all.blocks);
+    if (all.added != 0)
+      fmt::print("  This scrub has added {}, for blocks whose contents could not be verified.\n", all.added);
+    if (all.obstacle)
+      fmt::print("  The others could not be added, because {}.\n", escaped(*all.obstacle));
+    else if (all.covered != all.blocks)
+      fmt::print("  The others belong to the journals of other nodes, and a scrub on those nodes adds them.\n");
+  }
+
   void show(const ScrubFinding& finding) {
     const std::string& remedy = finding.remedy;
     if (arguments_.json) return;
@@ -206,6 +230,7 @@ class ScrubRun {
                      {"repaired", state_.repaired},
                      {"findings", state_.findings},
                      {"damage", damage},
+                     {"checksums", state_.checksums},
                      {"exit_code", code}};
       fmt::print("{}\n", all.dump(2));
       return code;
@@ -213,6 +238,7 @@ class ScrubRun {
     for (const DamageText& text : describe_damage(damage, mount_.directory, mount_.root))
       if (text.fails_calls ? is_whole_volume && !found_damage : is_whole_volume || state_.found != 0)
         fmt::print("On record: {}; {}\n", text.found, text.advice);
+    show_checksums();
     fmt::print("{}: {} checked, {} found, {} repaired\n", escaped(mount_.directory), counted(checked, "inode"),
                counted(state_.found, "error"), state_.repaired);
     return code;
