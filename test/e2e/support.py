@@ -88,12 +88,12 @@ def tool(name):
 
 def install_helpers(test: unittest.TestCase) -> None:
     """Lets mount(8) and umount(8) find the package's helpers, until the end of the test."""
-    folder = test.enterContext(tempfile.TemporaryDirectory())
+    directory = test.enterContext(tempfile.TemporaryDirectory())
     package = os.path.join(os.path.dirname(os.path.abspath(__file__)), "../../tools/package")
     for name, program in {"mount.corral": tool("mount.corral"), "mount.fuseblk.corral": tool("mount.corral"),
                           "corral": tool("corral"), "umount.corral": f"{package}/umount.corral"}.items():
-        os.symlink(program, os.path.join(folder, name))
-    run("mount", "-t", "overlay", "-o", f"lowerdir={folder}:/sbin", "overlay", "/sbin")
+        os.symlink(program, os.path.join(directory, name))
+    run("mount", "-t", "overlay", "-o", f"lowerdir={directory}:/sbin", "overlay", "/sbin")
     test.addCleanup(run, "umount", "-l", "/sbin")
 
 

@@ -139,7 +139,7 @@ suite_upgrades() {
       with_programs test/support/isolated --own-network --in-memory test/e2e/upgrade/release_upgrade.py || status=1
   done
   tools=$(test/build-release "$last_release") && CORRAL_OTHER_TOOLS=$tools run_ctest release -R '^e2e_(upgrades|snapshots)' || status=1
-  CORRAL_RELEASE_TOOLS=$tools run_ctest release -R '^e2e_revokes$' || status=1
+  CORRAL_RELEASE_TOOLS=$tools run_ctest release -R '^e2e_(revokes|checksums)$' || status=1
   # Release 0.1.0 keeps services in files, and knows no directory quotas.
   tools=$(test/build-release a9f3277) &&
     CORRAL_OLDER_TOOLS=$tools run_ctest release -R '^e2e_(service_upgrade|directory_quotas)$' || status=1

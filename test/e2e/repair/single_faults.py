@@ -13,7 +13,7 @@ BLOCK = 4096
 SUPERBLOCK = 65536
 # Offsets in gfs2_sb and gfs2_dinode.
 MASTER, ROOT = 48, 80
-FORMAL_NUMBER, FLAGS, EATTR = 24, 128, 168
+SEAL, FORMAL_NUMBER, FLAGS, EATTR = 8, 24, 128, 168
 
 
 class SingleFaults(unittest.TestCase):
@@ -81,9 +81,11 @@ class SingleFaults(unittest.TestCase):
         names = {f"name{number}" for number in range(300)}
         for name in names:
             write(self.path("directory", name), b"")
-        flags = os.stat(self.path("directory")).st_ino * BLOCK + FLAGS
+        dinode = os.stat(self.path("directory")).st_ino * BLOCK
         self.volume.umount()
-        self.set_field(flags, self.field(flags, 4) & ~2, 4)
+        # With a checksum, the scrub would flip the bit back.
+        self.set_field(dinode + SEAL, 0)
+        self.set_field(dinode + FLAGS, self.field(dinode + FLAGS, 4) & ~2, 4)
         self.scrub_and_fsck()
         self.assertEqual(set(os.listdir(self.path("directory"))), names)
 

@@ -1,6 +1,7 @@
 // Block mapping against a model: what allocation costs, what it gives, and that everything comes back.
 #include <map>
 
+#include "base/ondisk/seal.h"
 #include "base/random.h"
 #include "fs/core/data/tree_node.h"
 #include "fs/core/space/resource_groups.h"
@@ -276,13 +277,13 @@ class Damage {
     std::size_t header = block == file_ ? sizeof(ondisk::Dinode) : sizeof(ondisk::MetaHeader);
     std::vector<std::byte> bytes = load(block);
     ondisk::pointers(std::span(bytes), header)[index] = value;
-    image_.write(geometry_.offset_bytes(block), bytes);
+    store(block, bytes);
   }
   template <class Change>
   void change_dinode(Change change) {
     std::vector<std::byte> bytes = load(file_);
     change(ondisk::view<ondisk::Dinode>(std::span(bytes)));
-    image_.write(geometry_.offset_bytes(file_), bytes);
+    store(file_, bytes);
   }
 
   /// Reading all of the damaged file fails with a message that names the inode.
@@ -337,6 +338,11 @@ class Damage {
     std::vector<std::byte> bytes(geometry_.block_size());
     image_.read(geometry_.offset_bytes(block), bytes);
     return bytes;
+  }
+  /// Without a seal, so that only the structure shows the damage.
+  void store(BlockNo block, std::span<std::byte> bytes) {
+    ondisk::seal(bytes, block, {});
+    image_.write(geometry_.offset_bytes(block), bytes);
   }
   std::uint64_t pointer(BlockNo block, std::size_t header, std::uint32_t index) const {
     std::vector<std::byte> bytes = load(block);

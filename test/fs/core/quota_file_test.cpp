@@ -1,4 +1,5 @@
 // A quota file as no kernel writes it.
+#include "base/ondisk/seal.h"
 #include "fs/core/space/quota_table.h"
 #include "journal/offline/volume_reader.h"
 #include "test/support/catch.h"
@@ -23,6 +24,7 @@ DiskImage with_endless_quota_file(DiskImage image) {
   image.write(geometry.offset_bytes(records), block);
   ondisk::view<ondisk::MetaHeader>(block).set(ondisk::MetaType::indirect);
   std::ranges::fill(ondisk::pointers(std::span(block), sizeof(ondisk::MetaHeader)), ondisk::be64(records.value));
+  ondisk::seal(block, indirect, {});
   image.write(geometry.offset_bytes(indirect), block);
   const BlockNo quota = must(bench.run(volume.system_file("quota"))).number();
   image.read(geometry.offset_bytes(quota), block);
@@ -32,6 +34,7 @@ DiskImage with_endless_quota_file(DiskImage image) {
   auto& dinode = ondisk::view<ondisk::Dinode>(block);
   dinode.height = 2;
   dinode.size = kIndirects * geometry.indirect_pointers() * geometry.block_size();
+  ondisk::seal(block, quota, {});
   image.write(geometry.offset_bytes(quota), block);
   return image;
 }

@@ -33,6 +33,10 @@ void edit_dinode(DiskImage& image, BlockNo block, std::uint32_t size, const auto
   edit_block(image, block, size, [&](std::span<std::byte> bytes) { change(ondisk::view<ondisk::Dinode>(bytes)); });
 }
 
+void unseal(std::span<std::byte> block) {
+  ondisk::seal(block, {}, {});
+}
+
 void fill_randomly(std::span<std::byte> bytes, Random& random) {
   for (std::byte& byte : bytes)
     byte = static_cast<std::byte>(random.next());
@@ -138,9 +142,14 @@ class ShapeMaker {
           std::ranges::swap_ranges(pointers_of(bytes).first(2), pointers_of(bottom).first(2));
           ondisk::view<ondisk::Dinode>(bytes).height = 1;
           ondisk::view<ondisk::Dinode>(bytes).blocks = 3;
+          unseal(bytes);
         });
+        unseal(bottom);
       });
-      edit_dinode(image, inode, kShapesBlock, [](ondisk::Dinode& dinode) { dinode.blocks = dinode.blocks - 2; });
+      edit_block(image, inode, kShapesBlock, [](std::span<std::byte> bytes) {
+        ondisk::view<ondisk::Dinode>(bytes).blocks = ondisk::view<ondisk::Dinode>(bytes).blocks - 2;
+        unseal(bytes);
+      });
       image = without_spare(image);
     }
     return image;
@@ -160,8 +169,19 @@ class ShapeMaker {
   std::vector<std::pair<BlockNo, std::uint32_t>> punched_;
 };
 
-const RepairJudge& shapes() {
+const RepairJudge& sealed_shapes() {
   static const RepairJudge judge(ShapeMaker().make(), {""});
+  return judge;
+}
+
+/// As an older program writes them, so only the structure shows damage.
+const RepairJudge& shapes() {
+  static const RepairJudge judge = [] {
+    DiskImage image = sealed_shapes().healthy();
+    for (const BlockNo block : sealed_shapes().metadata())
+      edit_block(image, block, kShapesBlock, unseal);
+    return RepairJudge(std::move(image), {""});
+  }();
   return judge;
 }
 
@@ -292,10 +312,12 @@ void sweep_heights(const RepairJudge& judge, std::uint64_t sample) {
 
 TEST_CASE("no repair of a damaged block makes a file worse", "[repair]") {
   sweep_blocks(shapes(), 60);
+  sweep_blocks(sealed_shapes(), 30);
 }
 
 TEST_CASE("a wrong height is corrected, and a right one stays", "[repair]") {
   sweep_heights(shapes(), 30);
+  sweep_heights(sealed_shapes(), 15);
 }
 
 TEST_CASE("the loss of a tree's first indirect block of any level does not lower the tree", "[repair]") {

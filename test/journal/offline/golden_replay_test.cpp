@@ -72,9 +72,30 @@ Result<std::vector<OfflineReplay>> try_replay(SimulatedVolume& bench) {
   return replays;
 }
 
-std::uint32_t digest(SimulatedVolume& bench) {
+using Headers = std::map<std::uint64_t, ondisk::MetaHeader>;
+
+/// By offset, as the replay leaves them. Corral seals these files when it merges their counts, and the kernel does not.
+Headers statfs_headers(const DiskImage& dirty) {
+  SimulatedVolume bench(dirty);
+  const VolumeReader volume = must(bench.run(VolumeReader::open(bench.device)));
+  std::vector<BlockNo> files;
+  for (const OfflineReplay& replay : must(bench.run(replay_offline(bench.executor, volume, {}, Logger(bench.log)))))
+    files.push_back(replay.journal.local_statfs);
+  files.push_back(must(bench.run(volume.system_file("statfs"))).number());
+  Headers headers;
+  for (const BlockNo file : files) {
+    const std::uint64_t offset = volume.geometry().offset_bytes(file);
+    bench.disk.contents().read(offset, std::as_writable_bytes(std::span(&headers[offset], 1)));
+  }
+  return headers;
+}
+
+std::uint32_t digest(SimulatedVolume& bench, const Headers& unsealed) {
   VolumeReader volume = must(bench.run(VolumeReader::open(bench.device)));
-  return digest_without_journals(bench.disk.contents(), volume.geometry(),
+  DiskImage image = bench.disk.contents();
+  for (const auto& [offset, header] : unsealed)
+    image.write(offset, std::as_bytes(std::span(&header, 1)));
+  return digest_without_journals(std::move(image), volume.geometry(),
                                  must(bench.run(find_journals(bench.executor, volume))));
 }
 
@@ -103,7 +124,7 @@ TEST_CASE("replay finds what the kernel found and leaves what the kernel left", 
     SimulatedVolume bench(*image);
     const std::vector<OfflineReplay> replays = must(try_replay(bench));
     check_like_kernel(bench, replays, std::ifstream(*golden_folder() / name / "replay.txt"));
-    CHECK(digest(bench) == kernel_digest);
+    CHECK(digest(bench, statfs_headers(*image)) == kernel_digest);
 
     const DiskImage once = bench.disk.contents();
     for (const OfflineReplay& again : must(try_replay(bench)))
@@ -118,6 +139,7 @@ TEST_CASE("a golden journal whose replay is cut off ends the same", "[golden]") 
     if (!image) return;
     SimulatedVolume whole(*image);
     must(try_replay(whole));
+    const Headers headers = statfs_headers(*image);
     Random random(kernel_digest);
     const std::uint64_t events = whole.disk.event_count();
     for (std::uint64_t i = 0; i < 6; ++i) {
@@ -125,7 +147,7 @@ TEST_CASE("a golden journal whose replay is cut off ends the same", "[golden]") 
       INFO(name << " event " << cut.event << " seed " << i);
       SimulatedVolume next(whole.disk.after(cut));
       must(try_replay(next));
-      REQUIRE(digest(next) == kernel_digest);
+      REQUIRE(digest(next, headers) == kernel_digest);
     }
   }
 }
@@ -134,7 +156,8 @@ TEST_CASE("damages inside a journal end as with the kernel, or in a refusal", "[
   for (const nlohmann::json& damage : golden_cases("corrupt/journal-cases.jsonl")) {
     const std::string name = damage.at("name");
     INFO(name);
-    SimulatedVolume bench(damaged(*golden_disk("dirty-journal-create/dirty.img"), damage));
+    const DiskImage image = damaged(*golden_disk("dirty-journal-create/dirty.img"), damage);
+    SimulatedVolume bench(image);
     auto replays = try_replay(bench);
     const nlohmann::json& kernel = damage.at("kernel_on_the_damaged_volume");
     auto expected = kDamagedJournals.find(name);
@@ -144,7 +167,7 @@ TEST_CASE("damages inside a journal end as with the kernel, or in a refusal", "[
         messages << line << '\n';
       REQUIRE(replays);
       check_like_kernel(bench, *replays, std::move(messages));
-      CHECK(digest(bench) == expected->second);
+      CHECK(digest(bench, statfs_headers(image)) == expected->second);
     } else if (name == "journal-all-zero") {
       // Nothing to replay; the kernel mounts such a volume, too.
       REQUIRE(replays);

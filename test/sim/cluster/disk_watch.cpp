@@ -1,6 +1,8 @@
 #include "test/sim/cluster/disk_watch.h"
 
 #include <algorithm>
+#include <charconv>
+#include <utility>
 
 #include <fmt/format.h>
 
@@ -19,7 +21,24 @@ DiskWatch::DiskWatch(SimulatedDisk& disk, Trace& trace) : disk_(disk), trace_(tr
 }
 
 void DiskWatch::add_nexus(NexusId nexus, LifeId life, std::string node) {
+  readers_.erase(node);
   nexuses_[nexus] = {.life = life, .node = std::move(node)};
+}
+
+void DiskWatch::logged(const std::string& node, std::string_view line) {
+  constexpr std::string_view kJournal = "jid=";
+  const std::size_t at = line.find(kJournal);
+  if (at == std::string_view::npos) return;
+  JournalId journal;
+  const char* end = line.data() + line.size();
+  const std::string_view event(std::from_chars(line.data() + at + kJournal.size(), end, journal.value).ptr, end);
+  Reader& reader = readers_[node][journal];
+  if (event.starts_with(": Looking at journal")) reader.is_searching = true;
+  if (event.starts_with(": Failed")) reader.is_searching = false;
+  if (!event.starts_with(": Journal head lookup")) return;
+  has_seen_replay_ |= std::exchange(reader.is_searching, false);
+  // The head may be known from a search of all journals at once.
+  if (const std::optional<Look> look = std::exchange(reader.last, {})) begin_replay(node, journal, *look);
 }
 
 NexusId DiskWatch::nexus_of(LifeId life) const {
@@ -30,6 +49,8 @@ NexusId DiskWatch::nexus_of(LifeId life) const {
 
 void DiskWatch::mounted(LifeId life, JournalId journal) {
   const NexusId nexus = nexus_of(life);
+  // Each mount looks at its journal. If logged() missed that, it would miss the replays too.
+  CHECK_INVARIANT(has_seen_replay_);
   owners_[journal] = nexus;
   nexuses_[nexus].may_write = disk_.reservations().may_write(nexus);
 }
@@ -95,17 +116,27 @@ void DiskWatch::disk_read(std::uint64_t offset_bytes, std::uint64_t length_bytes
   const auto place = log_watch_.journal_block_at(offset_bytes);
   if (!place) return;
   const JournalId journal = place->journal;
+  const std::string node(node_of(nexus));
+  Reader& reader = readers_[node][journal];
+  reader.last.reset();
   const auto owner = owners_.find(journal);
   if (owner == owners_.end() || owner->second == nexus) return;
   // Sent long ago by a node that was fenced since: whatever it reads it can do nothing with it.
   if (!disk_.reservations().may_write(nexus)) return;
-  Nexus& victim = nexuses_[owner->second];
-  if (victim.replayed) return;
-  victim.replayed = true;
-  trace_.line(node_of(nexus), "disk", "reads journal {} of node {}, life {}", journal.value, victim.node, victim.life);
-  if (!may_write(owner->second)) return;
-  violation(fmt::format("node {} reads journal {} of node {} (life {}), which can still write", node_of(nexus),
-                        journal.value, victim.node, victim.life));
+  const Look look{.owner = owner->second, .was_early = may_write(owner->second)};
+  if (reader.is_searching)
+    begin_replay(node, journal, look);
+  else
+    reader.last = look;
+}
+
+void DiskWatch::begin_replay(const std::string& node, JournalId journal, Look look) {
+  Nexus& victim = nexuses_[look.owner];
+  if (std::exchange(victim.replayed, true)) return;
+  trace_.line(node, "disk", "reads journal {} of node {}, life {}", journal.value, victim.node, victim.life);
+  if (!look.was_early) return;
+  violation(fmt::format("node {} reads journal {} of node {} (life {}), which can still write", node, journal.value,
+                        victim.node, victim.life));
 }
 
 /// A fenced node counts as such for a moment after the target has forgotten it: a node that has just made sure of the

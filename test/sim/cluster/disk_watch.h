@@ -38,6 +38,8 @@ class DiskWatch final : public DiskWatcher {
     log_watch_.set_journals(maps_of(journals), ondisk::Geometry(1u << block_shift));
   }
   void add_nexus(NexusId nexus, LifeId life, std::string node);
+  /// A node also reads the journals of living nodes, for the epoch of the seals. Its log shows when it reads to replay.
+  void logged(const std::string& node, std::string_view line);
   /// The life is a member now and may write.
   void mounted(LifeId life, JournalId journal);
   /// For a disk that keeps no node from writing: the life's host was reset, or its process is gone.
@@ -59,10 +61,21 @@ class DiskWatch final : public DiskWatcher {
     LifeId life = 0;
     std::string node;
     bool may_write = false;  ///< it could, once it was mounted
-    bool replayed = false;   ///< another node has begun to read its journal
+    bool replayed = false;   ///< another node has begun to replay its journal
     bool ended = false;
   };
 
+  /// A node's read of another node's journal.
+  struct Look {
+    NexusId owner;
+    bool was_early = false;  ///< the owner could still write
+  };
+  struct Reader {
+    std::optional<Look> last;
+    bool is_searching = false;  ///< for the head, in order to replay
+  };
+
+  void begin_replay(const std::string& node, JournalId journal, Look look);
   void disk_event(const DiskEvent& event) override;
   void disk_read(std::uint64_t offset_bytes, std::uint64_t length_bytes, NexusId nexus) override;
   void reservations_changed(NexusId nexus) override;
@@ -76,6 +89,8 @@ class DiskWatch final : public DiskWatcher {
   std::map<NexusId, Nexus> nexuses_;
   std::map<JournalId, NexusId> owners_;       ///< the last to mount with each journal
   std::optional<Duration> unreserved_since_;  ///< the target has forgotten all keys
+  std::map<std::string, std::map<JournalId, Reader>> readers_;
+  bool has_seen_replay_ = false;
   std::uint64_t writes_ = 0;
   std::uint32_t block_bytes_ = 0;
 };

@@ -8,14 +8,15 @@ namespace corral::sim {
 
 void TraceSink::write(LogLevel level, std::string_view line) {
   static constexpr std::string_view kLevels[] = {"debug", "info", "warning", "error"};
-  trace_.line(node_, "log", "{}: {}", kLevels[static_cast<std::size_t>(level)], line);
+  simulation_.trace.line(node_, "log", "{}: {}", kLevels[static_cast<std::size_t>(level)], line);
+  simulation_.disk_watch.logged(node_, line);
 }
 
 Host::Host(Simulation& simulation, std::uint32_t index, std::int64_t drift_ppm)
     : simulation_(simulation),
       name_(1, static_cast<char>('a' + index)),
       processor_(simulation.time.clock, drift_ppm),
-      sink_(simulation.trace, name_) {
+      sink_(simulation, name_) {
   simulation_.time.processors.push_back(&processor_);
 }
 

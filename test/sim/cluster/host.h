@@ -19,12 +19,12 @@ class Simulation;
 /// Log lines of a node go to the trace.
 class TraceSink final : public LogSink {
  public:
-  TraceSink(class Trace& trace, std::string node) : trace_(trace), node_(std::move(node)) {}
+  TraceSink(Simulation& simulation, std::string node) : simulation_(simulation), node_(std::move(node)) {}
   bool enabled(LogLevel level) const override { return level != LogLevel::debug; }
   void write(LogLevel level, std::string_view line) override;
 
  private:
-  class Trace& trace_;
+  Simulation& simulation_;
   std::string node_;
 };
 
