@@ -75,9 +75,9 @@ Task<Result<Checker::Locked>> Checker::lock(const Subject& subject, Repairs repa
     if (locked.is_system && locked.parent.address() != master) {
       if (repairs != Repairs::seals) co_return locked;
       CO_TRY(std::optional<GlockHolder> holder, co_await locked.glock->attempt(mode));
-      if (holder) locked.holder = *std::move(holder);
       locked.is_kept_by_mount = !holder && locked.glock->held_by_anyone() &&
                                 subject.name.ends_with(fmt::format("_change{}", fs_.journal()->id().value));
+      if (holder) locked.holder = *std::move(holder);
       co_return locked;
     }
     // Such an entry is damage, and following it would break the lock order.
