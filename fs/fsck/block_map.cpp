@@ -55,6 +55,14 @@ BlockState BlockMap::on_disk(BlockNo block) const {
   return static_cast<BlockState>(states_->get(index_of(block)));
 }
 
+void BlockMap::forget_pointers() {
+  // Four at once: a dinode has both of its bits set.
+  for (std::uint64_t index = 0; index < size_; index += 4) {
+    const unsigned uses = uses_.byte(index);
+    uses_.set_byte(index, static_cast<std::uint8_t>((uses & uses >> 1 & 0x55u) * 3));
+  }
+}
+
 std::uint64_t BlockMap::count(Use use) const {
   // Four at once.
   const auto wanted = static_cast<unsigned>(use) * 0x55u;

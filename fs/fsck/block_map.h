@@ -79,6 +79,8 @@ class BlockMap {
 
   Use use(BlockNo block) const { return static_cast<Use>(uses_.get(index_of(block))); }
   void set_use(BlockNo block, Use use) { uses_.set(index_of(block), static_cast<std::uint8_t>(use)); }
+  /// Only the dinodes keep their use.
+  void forget_pointers();
   /// How many blocks have that use.
   std::uint64_t count(Use use) const;
   /// What the bitmap's byte must be.

@@ -2,7 +2,7 @@
 
 #include <algorithm>
 
-#include "fs/fsck/inode_walk.h"
+#include "fs/fsck/inode_checks.h"
 #include "fs/fsck/walk_policies.h"
 
 namespace corral::fsck {
@@ -22,7 +22,6 @@ using Claims = std::map<BlockNo, std::vector<Claim>>;
 class CollectClaims final : public WalkPolicy {
  public:
   CollectClaims(Volume& volume, Claims& claims) : volume_(volume), claims_(claims) {}
-  void set_inode(BlockNo inode) { inode_ = inode; }
 
   Ruling rule(const Pointer& pointer) override {
     if (!volume_.map.contains(pointer.block)) return {Verdict::drop};
@@ -30,7 +29,7 @@ class CollectClaims final : public WalkPolicy {
     const Use use = use_of(pointer.kind);
     auto& all = claims_[pointer.block];
     const bool known = use == Use::metadata && std::ranges::count(all, Use::metadata, &Claim::use) > 0;
-    all.push_back({inode_, use});
+    all.push_back({volume_.inode_in_check, use});
     // What hangs below metadata is the first claimant's.
     return {known ? Verdict::stop : Verdict::keep};
   }
@@ -42,7 +41,6 @@ class CollectClaims final : public WalkPolicy {
  private:
   Volume& volume_;
   Claims& claims_;
-  BlockNo inode_{};
 };
 
 /// Gives an inode copies of what is not its own.
@@ -102,6 +100,7 @@ class DuplicatePass {
   Task<Result<>> run();
 
  private:
+  Task<Result<>> walk_all(WalkPolicy& policy);
   Task<Result<>> collect();
   void choose_owners();
   Task<Result<>> separate(BlockNo inode);
@@ -115,31 +114,40 @@ class DuplicatePass {
   bool declined_ = false;
 };
 
-Task<Result<>> DuplicatePass::collect() {
-  CollectClaims collect(volume_, claims_);
+/// The inodes whose checksums hold come first, so that they become the owners.
+Task<Result<>> DuplicatePass::walk_all(WalkPolicy& policy) {
   const std::size_t count = volume_.inodes.inodes().size();
-  for (std::size_t i = 0; i < count; ++i) {
-    const InodeRecord& record = volume_.inodes.inodes()[i];
-    if (record.is(InodeRecord::kGone)) continue;
-    volume_.progress("duplicate blocks", i, 2 * count);
-    const BlockNo inode = record.number();
-    CO_TRY(BlockBytes block, co_await volume_.read(inode));
-    collect.set_inode(inode);
-    InodeWalk walk(volume_, inode, block, collect);
-    CO_TRY_VOID(co_await walk.run());
+  std::size_t done = 0;
+  for (const bool is_unverified : {false, true}) {
+    for (const InodeRecord& record : volume_.inodes.inodes()) {
+      if (record.is(InodeRecord::kGone) || unverified_.contains(record.number()) != is_unverified) continue;
+      volume_.progress("duplicate blocks", done++, 2 * count);
+      volume_.inode_in_check = record.number();
+      CO_TRY(BlockBytes block, co_await volume_.read(record.number()));
+      InodeWalk walk(volume_, record.number(), block, policy);
+      CO_TRY_VOID(co_await walk.run());
+    }
   }
   co_return Result<>{};
 }
 
-/// An inode's own block comes first. Then metadata, which shows what it is, and of that the first claim, because only
-/// the first claimant's walk went on below it. Of data, an inode whose checksums hold comes first.
-void DuplicatePass::choose_owners() {
+Task<Result<>> DuplicatePass::collect() {
   for (const auto& [block, broken] : volume_.broken_seals)
     if (volume_.map.contains(block) && volume_.map.use(block) >= Use::metadata) unverified_.insert(broken.owner);
-  const auto rank = [this](const Claim& claim) {
-    const bool is_data = claim.use != Use::metadata;
-    return std::pair(is_data, is_data && unverified_.contains(claim.inode));
-  };
+  // A stray pointer may have reached a subtree before its owner did, and have taken it for one of another height.
+  if (!unverified_.empty()) {
+    volume_.map.forget_pointers();
+    ClaimBlocks again(volume_);
+    CO_TRY_VOID(co_await walk_all(again));
+  }
+  CollectClaims collect(volume_, claims_);
+  co_return co_await walk_all(collect);
+}
+
+/// An inode's own block comes first, and then metadata, which shows what it is. Among equals the first claim wins,
+/// because only its walk has continued below the block.
+void DuplicatePass::choose_owners() {
+  const auto is_data = [](const Claim& claim) { return claim.use != Use::metadata; };
   for (BlockNo block : volume_.duplicates) {
     const auto& claims = claims_[block];
     if (volume_.inodes.find(block) != nullptr) {
@@ -148,7 +156,7 @@ void DuplicatePass::choose_owners() {
       volume_.map.set_use(block, Use::none);
       continue;
     } else {
-      owners_[block] = std::ranges::min(claims, {}, rank);
+      owners_[block] = std::ranges::min(claims, {}, is_data);
       volume_.map.set_use(block, owners_[block].use);
     }
     bool first = true;
@@ -193,6 +201,7 @@ Task<Result<>> DuplicatePass::separate(BlockNo inode) {
     CO_TRY_VOID(co_await volume_.disk.read_unchanged(volume_.geometry.offset_bytes(original), data.span()));
     volume_.write_data(copy, data.span());
   }
+  narrow_mode_after_loss(volume_, inode, block, walk);
   auto& dinode = view<Dinode>(block);
   bool changed = walk.dinode_changed();
   if (foreign != foreign_.end() && !walk.directory_fault() && dinode.blocks != walk.blocks()) {

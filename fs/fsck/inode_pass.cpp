@@ -17,20 +17,15 @@
 namespace corral::fsck {
 
 using namespace ondisk;
-using Verdict = Ruling::Verdict;
 
 namespace {
 
-/// Claims what an inode refers to.
-class ClaimBlocks final : public WalkPolicy {
+/// Also repairs the tree, and counts a directory's names.
+class FirstClaims final : public ClaimBlocks {
  public:
-  ClaimBlocks(Volume& volume, BlockNo inode, const Dinode& dinode)
-      : volume_(volume), names_(volume.name_balance, inode, (dinode.flags & kDinodeSystem) != 0) {}
+  FirstClaims(Volume& volume, BlockNo inode, const Dinode& dinode)
+      : ClaimBlocks(volume), names_(volume.name_balance, inode, (dinode.flags & kDinodeSystem) != 0) {}
 
-  Ruling rule(const Pointer& pointer) override;
-  void refuse(const Pointer& pointer, const Ruling& ruling) override {
-    if (ruling.fresh) volume_.map.set_use(pointer.block, Use::none);
-  }
   void see_entry(const Dirent& dirent) override;
   bool see_dirent_block(BlockNo, std::span<std::byte> block, bool starts_names) override {
     names_.see_block(block, starts_names);
@@ -43,30 +38,12 @@ class ClaimBlocks final : public WalkPolicy {
   std::uint64_t dot_dot() const { return dot_dot_; }
 
  private:
-  Volume& volume_;
   DirectoryNames names_;
   bool has_dot_ = false;
   std::uint64_t dot_dot_ = 0;
 };
 
-Ruling ClaimBlocks::rule(const Pointer& pointer) {
-  if (!volume_.map.contains(pointer.block)) return {Verdict::drop};
-  const Use before = volume_.map.use(pointer.block);
-  const Use wanted = use_of(pointer.kind);
-  if (before == Use::none) {
-    volume_.map.set_use(pointer.block, wanted);
-    return {Verdict::keep, {}, true};
-  }
-  // Data has no marks of its own, so a data pointer that leads to something else shows only here.
-  if (wanted == Use::metadata && before == Use::dinode) return {Verdict::drop};
-  volume_.duplicates.insert(pointer.block);
-  if (wanted == Use::data) return {Verdict::keep};
-  if (before == Use::metadata) return {Verdict::stop};
-  volume_.map.set_use(pointer.block, Use::metadata);
-  return {Verdict::keep};
-}
-
-void ClaimBlocks::see_entry(const Dirent& dirent) {
+void FirstClaims::see_entry(const Dirent& dirent) {
   names_.see_name(dirent);
   const std::string_view name = name_of(dirent);
   has_dot_ |= name == ".";
@@ -86,7 +63,7 @@ InodeRecord record_of(BlockNo inode, const Dinode& dinode, bool unlinked) {
 
 /// Of most inodes nothing is kept but their part in the balance: list_all_inodes() reads them again where it is uneven.
 void record_inode(Volume& volume, BlockNo inode, const Dinode& dinode, bool unlinked, const InodeWalk& walk,
-                  ClaimBlocks& claims) {
+                  FirstClaims& claims) {
   volume.name_balance.add_inode(inode, dinode);
   // It may have a name or not; the balance knows of neither.
   if (unlinked) volume.name_balance.upset();
@@ -117,7 +94,7 @@ Task<Result<>> claim_inode(Volume& volume, BlockNo inode, BlockBytes block, bool
   volume.inode_in_check = inode;
   check_file_type(volume, inode, block);
   CO_TRY_VOID(co_await check_height(volume, inode, block));
-  ClaimBlocks claims(volume, inode, view<Dinode>(block));
+  FirstClaims claims(volume, inode, view<Dinode>(block));
   InodeWalk walk(volume, inode, block, claims);
   CO_TRY_VOID(co_await walk.run());
   narrow_mode_after_loss(volume, inode, block, walk);

@@ -18,6 +18,36 @@ class FollowBlocks : public WalkPolicy {
   Volume& volume_;
 };
 
+/// Claims what an inode refers to, and notes the blocks with a second claim. What is below such metadata belongs to the
+/// first claimant.
+class ClaimBlocks : public WalkPolicy {
+ public:
+  explicit ClaimBlocks(Volume& volume) : volume_(volume) {}
+  Ruling rule(const Pointer& pointer) override {
+    using enum Ruling::Verdict;
+    if (!volume_.map.contains(pointer.block)) return {drop};
+    const Use before = volume_.map.use(pointer.block);
+    const Use wanted = use_of(pointer.kind);
+    if (before == Use::none) {
+      volume_.map.set_use(pointer.block, wanted);
+      return {keep, {}, true};
+    }
+    // Data has no marks of its own, so a data pointer that leads to something else shows only here.
+    if (wanted == Use::metadata && before == Use::dinode) return {drop};
+    volume_.duplicates.insert(pointer.block);
+    if (wanted == Use::data) return {keep};
+    if (before == Use::metadata) return {stop};
+    volume_.map.set_use(pointer.block, Use::metadata);
+    return {keep};
+  }
+  void refuse(const Pointer& pointer, const Ruling& ruling) override {
+    if (ruling.fresh) volume_.map.set_use(pointer.block, Use::none);
+  }
+
+ private:
+  Volume& volume_;
+};
+
 /// Gives up all claims of an inode, except on blocks that others claim as well.
 class ReleaseBlocks final : public WalkPolicy {
  public:
