@@ -144,7 +144,7 @@ Task<Result<ReplayReport>> look_and_replay(const ReplayJob& job) {
   if (report.plan.flipped_bits > 0)
     job.log.warning("jid={}: Corrected {} flipped bits in the log; check the storage", id, report.plan.flipped_bits);
   if (!job.dry_run) {
-    if (job.before_writing) CO_TRY_VOID(co_await job.before_writing());
+    if (job.before_writing) CO_TRY_VOID(co_await job.before_writing(report.head));
     CO_TRY_VOID(co_await write_volume(job, report));
     report.replayed = true;
     report.times.write = executor.now() - scanned;

@@ -49,7 +49,7 @@ struct ReplayJob {
   /// For a damaged log: the part to replay (log_salvage.h). The rest is dropped.
   const LogPlan* salvaged = nullptr;
   /// Called once when the journal is dirty, before anything is written.
-  std::function<Task<Result<>>()> before_writing = {};
+  std::function<Task<Result<>>(const JournalHead&)> before_writing = {};
   Logger log;
 };
 

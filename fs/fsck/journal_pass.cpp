@@ -82,6 +82,9 @@ Task<Result<ReplayReport>> JournalPass::replay(const OfflineJournal& journal, De
                 .dry_run = dry_run,
                 .salvaged = salvaged,
                 .log = dry_run ? Logger(no_log) : log_};
+  job.before_writing = [&](const JournalHead& head) {
+    return undo_interrupted_statfs_update(*reader_, device, journal.local_statfs, head);
+  };
   co_return co_await replay_journal(std::move(job));
 }
 

@@ -6,6 +6,8 @@
 
 #include <fmt/format.h>
 
+#include "journal/offline/totals.h"
+
 namespace corral {
 
 using namespace ondisk;
@@ -182,6 +184,7 @@ struct ReplayOfAll {
   bool is_wanted(const OfflineJournal& journal) const { return !options.only || journal.id == *options.only; }
   Task<Result<>> look_at_all();
   Task<Result<>> replay(const OfflineJournal& journal, JournalEnd afterwards);
+  Task<Result<>> prepare_replay(const OfflineJournal& journal, const JournalHead& head);
   Task<Result<>> note_work();
 };
 
@@ -221,7 +224,7 @@ Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd aft
                 .afterwards = afterwards,
                 .log = log};
   if (only_reports || (known && !options.before_reading)) job.head = known.mapped();
-  if (options.own && journal.id != *options.own) job.before_writing = [this] { return note_work(); };
+  job.before_writing = std::bind_front(&ReplayOfAll::prepare_replay, this, std::cref(journal));
   CO_TRY(ReplayReport report, co_await replay_journal(std::move(job)));
   const bool work_left = report.head.has_work_left();
   // The own one may have been looked at before, when nothing was known to be dirty.
@@ -229,6 +232,13 @@ Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd aft
   // Its node still had to look for what dead nodes had left. It is gone, so the own journal has to say that now.
   if (options.own && !options.only && work_left) co_return co_await note_work();
   co_return Result<>{};
+}
+
+Task<Result<>> ReplayOfAll::prepare_replay(const OfflineJournal& journal, const JournalHead& head) {
+  if (options.own && journal.id != *options.own) CO_TRY_VOID(co_await note_work());
+  // A cluster replays one journal at a time, and kernel GFS2 cannot have had the volume since that node died.
+  if (options.only) co_return Result<>{};
+  co_return co_await undo_interrupted_statfs_update(volume, volume.device(), journal.local_statfs, head);
 }
 
 /// Another journal is about to become clean, or has work left.

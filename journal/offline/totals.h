@@ -5,6 +5,7 @@
 #include "base/async/task.h"
 #include "base/log.h"
 #include "base/result.h"
+#include "journal/log_head.h"
 #include "journal/offline/volume_reader.h"
 
 namespace corral {
@@ -18,5 +19,13 @@ namespace corral {
 /// Damaged files are left alone, with a warning: the totals are only a figure for df. Errors: the device's; corrupt
 /// where journals cannot be found.
 Task<Result<>> settle_totals(Executor& executor, const VolumeReader& volume, Logger log);
+
+/// Kernel GFS2's replay adds the counts of the journal's head to the file statfs and clears the node's own file, before
+/// it makes the journal clean (recover_local_statfs() in fs/gfs2/recovery.c, since Linux 5.10). A power cut in between
+/// leaves broken seals in an epoch that has not ended. This takes those changes back where the seal confirms them.
+///
+/// Call it before the dirty journal is replayed to `device`, whose flush makes the writes durable.
+Task<Result<>> undo_interrupted_statfs_update(const VolumeReader& volume, Device& device, BlockNo local_statfs,
+                                              const JournalHead& head);
 
 }  // namespace corral

@@ -236,7 +236,7 @@ TEST_CASE("a clean journal is left as it is, or says that there is work left, as
     ReplayJob job = journal.job(bench);
     job.afterwards = end;
     bool asked = false;
-    job.before_writing = [&asked]() -> Task<Result<>> {
+    job.before_writing = [&asked](const JournalHead&) -> Task<Result<>> {
       asked = true;
       co_return Result<>{};
     };
