@@ -164,7 +164,10 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
       as_read.blocks > (as_read.eattr != 0 ? 2 : 1))
     verdict.remedy = Remedy::fsck;
   CO_TRY_VOID(co_await blocks.expect_state(ondisk::BlockState::dinode, {address, 1}));
-  InodeExamination::Options options{.for_repair = repairs > Repairs::seals, .from = from};
+  InodeExamination::Options options{.for_repair = repairs > Repairs::seals,
+                                    .from = from,
+                                    .is_quota_change = locked.is_system && locked.name.starts_with("quota_change"),
+                                    .sought = sought_};
   if (locked.is_top) options.parent = dinode.num;
   if (locked.parent.held()) {
     options.parent = locked.parent.dinode().num;
@@ -176,7 +179,7 @@ Task<Result<>> Checker::examine_locked(Locked& locked, InodeBlocks& blocks, Repa
   CO_TRY(std::optional<DirectoryRemains> remains, co_await examination.run());
   CO_TRY(const bool is_exact, co_await judge_failed_seals(blocks, block, remains, verdict));
   if (verdict.is_sound()) co_return co_await count_and_seal(locked, blocks, repairs, from, verdict);
-  if (verdict.remedy != Remedy::repair) co_return Result<>{};
+  if (verdict.remedy != Remedy::repair || awaits_owner(verdict)) co_return Result<>{};
   if (is_exact && repairs == Repairs::all) co_return co_await restore_block(fs_, blocks, verdict);
   const bool only_count =
       verdict.problems.size() == 1 && ondisk::view<ondisk::Dinode>(block).blocks.value() != dinode.blocks;
@@ -239,6 +242,13 @@ Task<Result<Verdict>> Checker::check_inode(const Subject& subject, Repairs repai
     co_return fail(EBUSY, "the volume is frozen, so nothing can be repaired; run corral thaw");
   CO_TRY(const GlockHolder changing, co_await fs_.volume().change());
   co_return co_await examine(subject, repairs, 0);
+}
+
+Task<Result<Verdict>> Checker::look_for(BlockNo block, const Subject& subject, std::uint64_t from) {
+  sought_ = block;
+  Result<Verdict> verdict = co_await examine(subject, Repairs::none, from);
+  if (verdict && verdict->has_sought) with_other_pointer_ = block;
+  co_return verdict;
 }
 
 Task<Result<std::vector<MappedRun>>> Checker::map_data(const Subject& subject, std::uint64_t from, std::uint64_t end,

@@ -26,6 +26,12 @@ class Checker {
   enum class Repairs : std::uint8_t { none, seals, block_count, all };
   /// `from` is Verdict::resume of the last call. Damage is no error.
   Task<Result<Verdict>> check_inode(const Subject& subject, Repairs repairs, std::uint64_t from = 0);
+  /// Whether check_inode() holds the repair back, until look_for() has found the disputed block.
+  bool awaits_owner(const Verdict& verdict) const {
+    return verdict.remedy == Remedy::repair && verdict.disputed && verdict.disputed != with_other_pointer_;
+  }
+  /// Like check_inode() without repairs. It sets Verdict::has_sought.
+  Task<Result<Verdict>> look_for(BlockNo block, const Subject& subject, std::uint64_t from);
   /// Reads a part of the file blocks [from, end). The glock is not held during the reads.
   Task<Result<Verdict>> check_data(const Subject& subject, std::uint64_t from, std::uint64_t end = UINT64_MAX);
   Task<Result<Verdict>> check_group(std::size_t index, Repairs repairs);
@@ -55,6 +61,8 @@ class Checker {
   Filesystem& fs_;
   BitmapCopies bitmaps_;
   std::uint64_t cost_bytes_ = 0;
+  BlockNo sought_{};
+  BlockNo with_other_pointer_{};  ///< the last block that look_for() has found
 };
 
 }  // namespace corral::scrub

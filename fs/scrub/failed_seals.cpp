@@ -52,6 +52,24 @@ Task<Result<bool>> fits_other_inodes(InodeBlocks& blocks, fsck::BlockBytes resto
       dinode.num.formal_ino.value() == entry->inum.formal_ino&& IFTODT(dinode.mode.value()) == entry->type;
 }
 
+/// Where the flipped bit may be in a pointer: the block that the pointer names on the disk, if that is in use.
+Task<Result<BlockNo>> block_in_dispute(InodeBlocks& blocks, fsck::BlockBytes bytes, std::size_t bit) {
+  using ondisk::MetaType;
+  const auto& dinode = ondisk::view<ondisk::Dinode>(bytes);
+  const MetaType type = dinode.header.meta_type();
+  const std::size_t offset = bit / 64 * sizeof(ondisk::be64);
+  const bool is_pointer =
+      type == MetaType::dinode
+          ? offset == offsetof(ondisk::Dinode, eattr) || (offset >= sizeof(ondisk::Dinode) && dinode.height != 0)
+          : offset >= sizeof(ondisk::MetaHeader) && (type == MetaType::indirect || type == MetaType::ea_block);
+  if (!is_pointer || !blocks.contains(BlockNo(ondisk::view<ondisk::be64>(bytes, offset)))) co_return BlockNo();
+  ondisk::flip_bit(bytes, bit);
+  const BlockNo named(ondisk::view<ondisk::be64>(bytes, offset));
+  if (!blocks.contains(named) || blocks.is_system({named, 1})) co_return BlockNo();
+  CO_TRY(const bool is_used, co_await blocks.is_used(named));
+  co_return is_used ? named : BlockNo();
+}
+
 /// A wrong pointer may lead into another file, which only fsck can see. A leaf names its directory, though.
 bool has_unprovable_pointers(std::span<const std::byte> bytes) {
   const auto& dinode = ondisk::view<ondisk::Dinode>(bytes);
@@ -86,6 +104,7 @@ Task<Result<bool>> judge_failed_seals(InodeBlocks& blocks, const fsck::BlockByte
         verdict.leave_to_fsck(block, problem);
         continue;
       }
+      CO_TRY(verdict.disputed, co_await block_in_dispute(blocks, bytes, *failed.flipped_bit));
       verdict.add({block, problem,
                    fmt::format("restore it exactly: bit {} of byte {} has flipped", *failed.flipped_bit % 8,
                                *failed.flipped_bit / 8)});

@@ -34,6 +34,7 @@ fsck::Ruling InodeExamination::rule(const fsck::Pointer& pointer) {
     if (!blocks_.suspects_index(pointer.block)) lose(pointer);
     return {drop};
   }
+  verdict_.has_sought |= pointer.block == options_.sought;
   if (pointer.kind == PointerKind::data) {
     if (!data_.empty() && data_.back().start + data_.back().length == pointer.block)
       ++data_.back().length;
@@ -171,6 +172,18 @@ std::optional<DirectoryRemains> InodeExamination::judge_directory(const fsck::In
   return std::move(remains_);
 }
 
+Task<Result<>> InodeExamination::check_quota_changes() {
+  for (const Extent& extent : std::exchange(data_, {})) {
+    for (BlockNo block = extent.start; block < extent.start + extent.length; ++block) {
+      CO_TRY(const fsck::BlockBytes bytes, co_await blocks_.read(block));
+      if (const Result<> sound = ondisk::check_meta_header(bytes, block, ondisk::MetaType::quota_change); !sound)
+        verdict_.leave_to_fsck(block, fmt::format("inode {}: {}", verdict_.object.value, sound.error().describe()));
+      metadata_.insert(block);
+    }
+  }
+  co_return Result<>{};
+}
+
 Task<Result<>> InodeExamination::check_allocation() {
   for (const BlockNo block : metadata_)
     CO_TRY_VOID(co_await blocks_.expect_state(ondisk::BlockState::used, {block, 1}));
@@ -209,6 +222,7 @@ Task<Result<std::optional<DirectoryRemains>>> InodeExamination::run() {
   // A zeroed pointer looks like a hole, and only the block count shows it.
   if (verdict_.losses.empty() && S_ISREG(dinode().mode) && counted > dinode().blocks)
     verdict_.losses.push_back(fmt::format("up to {} blocks, which have become holes", counted - dinode().blocks));
+  if (options_.is_quota_change) CO_TRY_VOID(co_await check_quota_changes());
   CO_TRY_VOID(co_await check_allocation());
   blocks_.set_metadata(std::move(metadata_));
   verdict_.has_data = S_ISREG(dinode().mode) && dinode().height != 0;

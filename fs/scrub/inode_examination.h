@@ -25,6 +25,8 @@ class InodeExamination final : private fsck::WalkPolicy {
     bool for_repair = false;  ///< the whole inode is examined at once, and a directory's entries are kept
     std::uint64_t from = 0;   ///< Verdict::resume of the last slice
     std::optional<ondisk::InodeIdentity> parent{};
+    bool is_quota_change = false;  ///< the blocks of such a file are metadata
+    BlockNo sought{};              ///< see Verdict::has_sought
   };
   InodeExamination(InodeBlocks& blocks, fsck::BlockBytes& dinode, Verdict& verdict, Options options)
       : blocks_(blocks), dinode_(dinode), verdict_(verdict), options_(options) {}
@@ -45,6 +47,7 @@ class InodeExamination final : private fsck::WalkPolicy {
   void list_lost_data();
   void lose_attributes();
   void note_fault(std::string text);
+  Task<Result<>> check_quota_changes();
   Task<Result<>> check_allocation();
   void check_counts_and_dots();
   std::optional<DirectoryRemains> judge_directory(const fsck::InodeWalk& walk);

@@ -41,16 +41,41 @@ void Scrub::note(Position& position, Verdict verdict, std::string path) {
   found_ = std::move(verdict);
 }
 
+/// Empty while the repair waits for a search, which the next call continues.
+Task<Result<std::optional<Verdict>>> Scrub::check_inode(const Subject& subject, std::uint64_t from) {
+  while (search_ && !search_->is_over()) {
+    if (step_is_over()) co_return std::nullopt;
+    CO_TRY_VOID(co_await search_->step());
+  }
+  CO_TRY(Verdict verdict, co_await checker_.check_inode(subject, repairs(), from));
+  if (options_.repair && checker_.awaits_owner(verdict)) {
+    if (!search_ || search_->block() != verdict.disputed) {
+      search_.emplace(fs_.allocator().groups(), checker_, verdict.disputed, subject.address);
+      co_return std::nullopt;
+    }
+    verdict.problems.front().repair.clear();
+    verdict.remedy = Remedy::fsck;
+  }
+  search_.reset();
+  co_return verdict;
+}
+
 Task<Result<Scrub::Visited>> Scrub::visit(Position& position, const Subject& subject, std::string path) {
   if (std::exchange(position.inode, subject.address) != subject.address) {
     position.file_block = 0;
     position.in_data = false;
+    search_.reset();
   }
-  Result<Verdict> checked = position.in_data ? co_await checker_.check_data(subject, position.file_block)
-                                             : co_await checker_.check_inode(subject, repairs(), position.file_block);
+  Result<std::optional<Verdict>> checked;
+  if (position.in_data)
+    checked = co_await checker_.check_data(subject, position.file_block);
+  else
+    checked = co_await check_inode(subject, position.file_block);
   // The damage on the way to it has a finding of its own.
   if (is_damage(checked)) checked = Verdict{.is_gone = !position.in_data};
-  CO_TRY(const Verdict verdict, std::move(checked));
+  CO_TRY(const std::optional<Verdict> concluded, std::move(checked));
+  if (!concluded) co_return Visited::partly;
+  const Verdict& verdict = *concluded;
   note(position, verdict, std::move(path));
   if (!was_seen(subject.address)) count(verdict.coverage);
   position.file_block = verdict.resume.value_or(0);

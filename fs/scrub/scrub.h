@@ -2,7 +2,7 @@
 ///
 /// It walks the system files and then the tree, which gives each finding its path. A rename can hide a file from that
 /// walk, so the resource groups follow, each with the dinodes of its bitmap that the walk has not seen. Last, it
-/// reviews the record of damage. On its way it seals the blocks that have no seal of the volume's epoch. The caller
+/// reviews the record of damage. It also seals the blocks that have no seal of the volume's epoch. The caller
 /// keeps the Position and paces the steps. Any node can continue from a Position.
 #pragma once
 
@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "fs/scrub/damage_monitor.h"
+#include "fs/scrub/owner_search.h"
 
 namespace corral::scrub {
 
@@ -56,6 +57,7 @@ class Scrub {
   Checker::Repairs repairs() const { return options_.repair ? Checker::Repairs::all : Checker::Repairs::seals; }
   void count(const Coverage& coverage);
   void note(Position& position, Verdict verdict, std::string path);
+  Task<Result<std::optional<Verdict>>> check_inode(const Subject& subject, std::uint64_t from);
   Task<Result<Visited>> visit(Position& position, const Subject& subject, std::string path);
   // These three return true at the end of their stage.
   Task<Result<bool>> walk_tree(Position& position);
@@ -73,6 +75,8 @@ class Scrub {
   Checker checker_;
   std::uint64_t step_ends_at_ = 0;
   std::optional<Verdict> found_;
+  /// For the inode at the position. A scrub that continues on another node searches again.
+  std::optional<OwnerSearch> search_;
   Coverage coverage_;
   bool has_begun_ = false;
   bool has_sealed_ = false;

@@ -61,6 +61,11 @@ struct Verdict {
   /// The file block at which the next check continues. A large file is checked in slices.
   std::optional<std::uint64_t> resume{};
 
+  /// The repair would take a pointer off this block, which is in use. It may be a copy that an older fsck has made, so
+  /// the repair waits until another pointer to it is known.
+  BlockNo disputed{};
+  bool has_sought = false;  ///< the inode has the block that Checker::look_for() names
+
   bool is_sound() const { return problems.empty(); }
   void add(Problem problem) {
     if (problems.size() < kMostListed) problems.push_back(std::move(problem));

@@ -281,6 +281,121 @@ TEST_CASE("a pointer with two flipped bits never gives another file's data", "[s
   CHECK_THAT(fsck_corral(checked.image), Catch::Equals(""));
 }
 
+TEST_CASE("a stray pointer to another file's metadata gives none of that file's contents", "[seals]") {
+  const RepairJudge& judge = sealed_volume();
+  // The trees have two, one and three levels. Each stray pointer is met once before the right one, and once after it.
+  const auto [victim, owner] =
+      GENERATE(std::pair("/one", "/other"), std::pair("/other", "/one"), std::pair("/one", "/tall"),
+               std::pair("/tall", "/one"), std::pair("/short", "/tall"), std::pair("/one", "/attributes"));
+  CAPTURE(victim, owner);
+  DiskImage image = judge.healthy();
+  const BlockNo inode = judge.file(victim).inode;
+  SealedBytes bytes = bytes_at(image, inode);
+  SealedBytes theirs = bytes_at(image, judge.file(owner).inode);
+  const auto first_pointer = [](SealedBytes& dinode) -> ondisk::be64& {
+    return *std::ranges::find_if(ondisk::pointers(dinode, sizeof(ondisk::Dinode)), [](auto to) { return to != 0; });
+  };
+  if (const auto& other = ondisk::view<ondisk::Dinode>(theirs); other.eattr != 0) {
+    ondisk::view<ondisk::Dinode>(bytes).eattr = other.eattr;
+    ondisk::view<ondisk::Dinode>(bytes).flags = other.flags;
+  } else {
+    first_pointer(bytes) = first_pointer(theirs);
+  }
+  ondisk::flip_bit(bytes, kOwnerBit);
+  REQUIRE_FALSE(ondisk::find_flipped_bit(bytes, inode));
+  image.write(inode.value * kSealedBlock, bytes);
+  const Repaired checked = repair_with(Repairer::fsck, image);
+  INFO(checked.report);
+  const RepairJudge::Readings truth = judge.read(judge.healthy());
+  const RepairJudge::Readings after = judge.read(checked.image);
+  REQUIRE(std::ranges::equal(std::views::keys(after), std::views::keys(truth)));
+  for (const auto& [what, text] : after) {
+    CAPTURE(what.first.value, what.second);
+    const bool is_lost = what.first == inode && text.find_first_not_of('\0') == std::string::npos;
+    CHECK((is_lost || text == truth.at(what)));
+  }
+  CHECK_THAT(judge.violation(judge.read(image), checked, {inode}), Catch::Equals(""));
+  CHECK_THAT(fsck_corral(checked.image), Catch::Equals(""));
+}
+
+TEST_CASE("a pointer that differs in one bit is restored unless it leads to an older fsck's copy", "[seals]") {
+  const RepairJudge& judge = sealed_volume();
+  const BlockNo indirect = pointer_in(judge.healthy(), judge.file("/one").inode);
+  DiskImage image = judge.healthy();
+  SealedBytes bytes = bytes_at(image, indirect);
+  const auto ours = ondisk::pointers(bytes, sizeof(ondisk::MetaHeader));
+  SimulatedVolume bench(image);
+  const Census census = must(bench.run(take_census(bench.executor, bench.device)));
+  std::set<std::uint64_t> theirs;
+  for (const char* path : {"/other", "/short", "/tall"}) {
+    theirs.insert_range(census.at(judge.file(path).inode).blocks);
+    std::erase_if(theirs, [&](std::uint64_t block) { return judge.file(path).metadata.contains(BlockNo(block)); });
+  }
+  const auto is_one_bit_apart = [](std::uint64_t a, std::uint64_t b) { return std::has_single_bit(a ^ b); };
+  const auto own = std::ranges::find_first_of(ours, theirs, is_one_bit_apart);
+  REQUIRE((own != ours.end()));
+  const std::uint64_t foreign = *std::ranges::find_if(theirs, std::bind_front(is_one_bit_apart, own->value()));
+  const std::uint64_t right = std::exchange(*own, foreign);
+  SECTION("a flip into the other file") {
+    image.write(indirect.value * kSealedBlock, bytes);
+    CHECK((bytes_at(repair_with(Repairer::scrub, image).image, indirect) == bytes_at(judge.healthy(), indirect)));
+  }
+  SECTION("both files had one block, and this file has got a copy") {
+    ondisk::seal(bytes, indirect, ondisk::kFirstEpoch);
+    *own = right;
+    image.write(indirect.value * kSealedBlock, bytes);
+    const Repaired scrubbed = repair_with(Repairer::scrub, image);
+    INFO(scrubbed.report);
+    CHECK(scrubbed.report.contains("fails its checksum"));
+    CHECK((bytes_at(scrubbed.image, indirect) == bytes));
+  }
+  CHECK((repair_with(Repairer::fsck, image).image == judge.healthy()));
+}
+
+TEST_CASE("a scrub finds a flip in an unused journal's quota_change file", "[seals]") {
+  DiskImage image = sealed_volume().healthy();
+  const BlockNo block = sealed_blocks(image).at(MetaType::quota_change).back();
+  flip_in(image, block, 4000);
+  CHECK_THAT(repair_with(Repairer::scrub, image).report, Catch::Contains(fmt::format("block {} (", block.value)));
+}
+
+TEST_CASE("power cuts within kernel GFS2's replay leave a healthy volume", "[seals]") {
+  SimulatedDisk disk(formatted_volume(kSealedBlock, 20));
+  MountedVolume mounted(disk);
+  fill_volume(mounted);
+  // The log must be dirty, and have no copy of the volume's statfs file.
+  must(mounted.run(mounted.filesystem->journal()->empty_log()));
+  must(mounted.run(mounted.operations().names.rename(mounted.filesystem->root(), "one", mounted.filesystem->root(),
+                                                     "renamed", RenameMode{})));
+  must(mounted.run(mounted.operations().sync()));
+  const DiskImage crashed = disk.contents();
+  SimulatedVolume bench(crashed);
+  const VolumeReader reader = must(bench.run(VolumeReader::open(bench.device)));
+  const OfflineReplay log =
+      must(bench.run(replay_offline(bench.executor, reader, {.dry_run = true, .only = {}}, Logger(bench.log)))).front();
+  const LogHeaderExtras& head = log.report.head.extras;
+  REQUIRE(head.local_dinodes > 0);
+  const BlockNo master = must(bench.run(reader.system_file("statfs"))).number();
+
+  DiskImage image = crashed;
+  const auto change = [&image](BlockNo file, const auto& edit) {
+    SealedBytes bytes = bytes_at(image, file);
+    edit(ondisk::view<ondisk::StatfsChange>(bytes, sizeof(ondisk::Dinode)));
+    REQUIRE(ondisk::seal_of(bytes, file) == ondisk::Seal::broken);
+    image.write(file.value * kSealedBlock, bytes);
+  };
+  for (int cuts = GENERATE(1, 3); cuts > 0; --cuts) {
+    change(master, [&head](ondisk::StatfsChange& counts) {
+      counts.free = counts.free + static_cast<std::uint64_t>(head.local_free);
+      counts.dinodes = counts.dinodes + static_cast<std::uint64_t>(head.local_dinodes);
+    });
+  }
+  if (GENERATE(false, true)) change(log.journal.local_statfs, [](ondisk::StatfsChange& counts) { counts = {}; });
+  REQUIRE(view_tree(crashed).contains({"", "df"}));
+  CHECK((view_tree(image) == view_tree(crashed)));
+  CHECK(repair_with(Repairer::fsck, image).report == repair_with(Repairer::fsck, crashed).report);
+}
+
 TEST_CASE("fsck restores a flip beside the one-bit repair of an older fsck, which stays", "[seals]") {
   const RepairJudge& judge = sealed_volume();
   DiskImage image = judge.healthy();
@@ -405,11 +520,7 @@ TEST_CASE("a power cut at any point of a scrub that seals leaves a healthy volum
   };
   CHECK(must(mounted.run(scrub_all(*mounted.filesystem))).empty());
   mounted.unmount();
-  auto sealed = sealed_blocks(disk.contents());
-  auto all = sealed_blocks(sealed_volume().healthy());
-  // They are a file's contents, and get their seals when a quota uses them.
-  all.erase(MetaType::quota_change);
-  CHECK((sealed == all));
+  CHECK((sealed_blocks(disk.contents()) == sealed_blocks(sealed_volume().healthy())));
   const std::uint64_t step = sweeps_are_full() ? 1 : disk.event_count() / (is_sanitized_sample() ? 3 : 30) + 1;
   for (std::uint64_t event = 0; event <= disk.event_count(); event += step) {
     CAPTURE(event);
