@@ -41,13 +41,19 @@ bool holds_names(std::span<const std::byte> block) {
   return S_ISDIR(dinode.mode) || (dinode.flags & kDinodeHashedDirectory) != 0 || dot;
 }
 
-void filter_dinode(std::span<std::byte> block, bool system, FilterOptions options) {
+/// What the filter overwrites in a block.
+enum class Filtered : std::uint8_t { nothing, contents, link_target, attributes, attribute_value };
+
+Filtered filtered_part(std::span<const std::byte> block, BlockNo number, bool system, FilterOptions options) {
   const auto& dinode = view<Dinode>(block);
-  if (dinode.height != 0 || system || (dinode.flags & kDinodeSystem) != 0) return;
-  const auto contents = block.subspan(sizeof(Dinode));
-  if (!holds_names(block) && !S_ISLNK(dinode.mode) && !options.keep_contents) fill(contents, 0);
-  if (S_ISLNK(dinode.mode) && options.blank)
-    fill(contents.first(std::min<std::uint64_t>(dinode.size, contents.size())), 'x');
+  if (is_dinode(block, number)) {
+    if (dinode.height != 0 || system || (dinode.flags & kDinodeSystem) != 0) return Filtered::nothing;
+    if (S_ISLNK(dinode.mode)) return options.blank ? Filtered::link_target : Filtered::nothing;
+    return holds_names(block) || options.keep_contents ? Filtered::nothing : Filtered::contents;
+  }
+  if (options.blank && dinode.header.meta_type() == MetaType::ea_block) return Filtered::attributes;
+  if (options.blank && dinode.header.meta_type() == MetaType::ea_data) return Filtered::attribute_value;
+  return Filtered::nothing;
 }
 
 void blank_attributes(std::span<std::byte> block) {
@@ -60,37 +66,36 @@ void blank_attributes(std::span<std::byte> block) {
   }
 }
 
-void filter_contents(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options) {
-  if (is_dinode(block, number)) return filter_dinode(block, system, options);
-  switch (view<MetaHeader>(block).meta_type()) {
-    case MetaType::ea_block:
-      if (options.blank) blank_attributes(block);
-      break;
-    case MetaType::ea_data:
-      if (options.blank) fill(block.subspan(sizeof(MetaHeader)), 0);
-      break;
-    default:
-      break;
-  }
-}
-
 }  // namespace
 
 void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options) {
   const std::uint32_t syndrome = seal_syndrome(block);
-  filter_contents(block, number, system, options);
+  const auto contents = block.subspan(sizeof(Dinode));
+  switch (filtered_part(block, number, system, options)) {
+    case Filtered::nothing:
+      return;
+    case Filtered::contents:
+      fill(contents, 0);
+      break;
+    case Filtered::link_target:
+      fill(contents.first(std::min<std::uint64_t>(view<Dinode>(block).size, contents.size())), 'x');
+      break;
+    case Filtered::attributes:
+      blank_attributes(block);
+      break;
+    case Filtered::attribute_value:
+      fill(block.subspan(sizeof(MetaHeader)), 0);
+      break;
+  }
   set_seal_syndrome(block, syndrome);
 }
 
-void renew_filtered_seal(std::span<std::byte> block, FilterOptions options) {
-  if (view<MetaHeader>(block).magic != kMagic) return;
-  const auto& dinode = view<Dinode>(block);
-  const MetaType type = dinode.header.meta_type();
-  const bool is_stuffed = type == MetaType::dinode && dinode.height == 0 && (dinode.flags & kDinodeSystem) == 0;
-  const bool is_blanked =
-      type == MetaType::ea_block || type == MetaType::ea_data || (is_stuffed && S_ISLNK(dinode.mode));
-  const bool has_contents = is_stuffed && !holds_names(block) && !S_ISLNK(dinode.mode);
-  if ((is_blanked && options.blank) || (has_contents && !options.keep_contents)) set_seal_syndrome(block, 0);
+bool renew_filtered_seal(std::span<std::byte> block, BlockNo number, FilterOptions options) {
+  if (view<MetaHeader>(block).magic != kMagic || seal_of(block, number) != Seal::broken ||
+      filtered_part(block, number, false, options) == Filtered::nothing)
+    return false;
+  set_seal_syndrome(block, 0);
+  return true;
 }
 
 bool looks_like_metadata(std::span<const std::byte> block) {

@@ -23,8 +23,9 @@ struct FilterOptions {
 /// `number`: the block's own. `system`: the dinode of a system file, whatever its flags say.
 void filter_metadata(std::span<std::byte> block, BlockNo number, bool system, FilterOptions options);
 
-/// For an image whose saver knew no seals: makes the seal intact if `options` may have changed the block.
-void renew_filtered_seal(std::span<std::byte> block, FilterOptions options);
+/// For an image whose saver knew no seals: makes a broken seal intact if `options` may have changed the block, and
+/// returns true then.
+bool renew_filtered_seal(std::span<std::byte> block, BlockNo number, FilterOptions options);
 
 /// Of a block that something takes for metadata: whether it is, or was before one field of its header was damaged.
 bool looks_like_metadata(std::span<const std::byte> block);

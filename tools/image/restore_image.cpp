@@ -61,7 +61,10 @@ Task<Result<>> Restoring::write_run(BlockNo first, std::span<const std::byte> co
   std::ranges::copy(contents, aligned.begin());
   for (std::size_t at = 0; at < aligned.size(); at += geometry_.block_size()) {
     const std::span<std::byte> block = aligned.subspan(at, geometry_.block_size());
-    if (!header_.seals_kept) renew_filtered_seal(block, {header_.contents_kept, header_.blanked});
+    const BlockNo number = first + (at >> geometry_.block_shift());
+    if (!header_.seals_kept && renew_filtered_seal(block, number, {header_.contents_kept, header_.blanked}) &&
+        options_.on_resealed)
+      options_.on_resealed();
     replace_secret(block, options_.secret);
   }
   co_return co_await device_.write(geometry_.offset_bytes(first), aligned, WriteMode::cached);

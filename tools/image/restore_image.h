@@ -23,6 +23,8 @@ struct RestoreOptions {
   fsck::Progress progress{};  ///< told the bytes of blocks written; the total is not known
   /// The volume that the restore overwrites, or whose file it replaces.
   std::optional<VolumeUuid> overwritten{};
+  /// Called for each block that gets a new checksum, because an older release has filtered it.
+  std::function<void()> on_resealed{};
 };
 
 /// The UUID in the device's superblock, however damaged the rest of the volume is.

@@ -153,7 +153,15 @@ Result<> put_back(EventLoop& loop, Device& device, image::ImageReader& reader, i
   ProgressBar bar(loop.clock(), isatty(STDERR_FILENO) != 0);
   options.secret = mkfs::new_secret();
   options.progress = std::bind_front(&ProgressBar::update, &bar);
-  return loop.run_until_done(image::restore_metadata(device, reader, header, std::move(options)));
+  std::uint64_t resealed = 0;
+  options.on_resealed = [&resealed] { ++resealed; };
+  TRY_VOID(loop.run_until_done(image::restore_metadata(device, reader, header, std::move(options))));
+  if (resealed != 0)
+    fmt::print(stderr,
+               "corral: {} could not be verified and got new checksums, because release 0.4.0 or older has blanked "
+               "them in the image\n",
+               counted(resealed, "block"));
+  return {};
 }
 
 struct ImageArguments {
