@@ -120,19 +120,20 @@ Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, D
 Result<> await_unmount(dev_t mount) {
   using namespace std::chrono_literals;
   const nlohmann::json request{{"command", "release-superblock"}};
-  constexpr auto kFirstPause = 2ms;
-  for (auto pause = kFirstPause;; pause = std::min(2 * pause, 200ms)) {
+  bool was_alive = false;
+  for (auto pause = 2ms;; pause = std::min(2 * pause, 200ms)) {
     Result<nlohmann::json> reply = ask_mount(control_socket_path(mount), request, 1s);
     if (!reply && reply.error().code() == ENOENT) reply = ask_mount(ending_socket_path(mount), request, 1s);
     if (reply && reply->value("released", true)) return {};
     const int code = reply ? 0 : reply.error().code();
     // The process has removed its socket at the end, is of a release without this command, or was dead before.
-    if (code == ENOENT || code == EINVAL || (code == ECONNREFUSED && pause == kFirstPause)) return {};
+    if (code == ENOENT || code == EINVAL || (code == ECONNREFUSED && !was_alive)) return {};
     if (code == ECONNREFUSED)
       return fail(EIO, "unmounted, but the mount process has died meanwhile, so unsynced changes may be lost");
     constexpr std::array kAskAgain{0, ETIMEDOUT, EPROTO, ECONNRESET, EPIPE};
     if (!std::ranges::contains(kAskAgain, code))
       return fail(code, "unmounted, but the volume may not be written yet: {}", reply.error().describe());
+    was_alive = true;
     // While the volume is in use elsewhere, the process may never be without a descriptor.
     if (!processes_that_see(mount).empty()) return {};
     std::this_thread::sleep_for(pause);
