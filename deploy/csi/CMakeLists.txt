@@ -24,11 +24,13 @@ target_include_directories(corral_csi_messages SYSTEM PUBLIC ${generated})
 target_compile_options(corral_csi_messages PRIVATE -w -O1)
 target_link_libraries(corral_csi_messages PRIVATE corral_options PUBLIC ${CORRAL_PROTOBUF})
 
-file(GLOB csi_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cpp)
+file(GLOB_RECURSE csi_sources CONFIGURE_DEPENDS ${CMAKE_CURRENT_SOURCE_DIR}/*.cpp)
+# Beast takes long to compile.
+set_source_files_properties(monitor/kube_api.cpp PROPERTIES SKIP_UNITY_BUILD_INCLUSION ON)
 corral_tool(corral-csi
   SOURCES ${csi_sources}
   USES control cluster disk base
-  LINKS corral_csi_messages ${CORRAL_NGHTTP2} nlohmann_json::nlohmann_json)
+  LINKS corral_csi_messages ${CORRAL_NGHTTP2} nlohmann_json::nlohmann_json Boost::headers OpenSSL::SSL)
 # GCC 16 loses track of whether a moved std::optional has a value, and warns of uses that are guarded.
 target_compile_options(corral-csi PRIVATE -Wno-maybe-uninitialized)
 # The driver finds the four tools in its own directory.

@@ -133,9 +133,9 @@ class UserSearch {
   std::set<std::string> host_directories_;
 };
 
-/// Returns whether any mount lacked this cover.
-Result<bool> cover_one(const Subtree& claim, Cover cover) {
-  for (const ClaimMount& found : mounts_of(claim)) {
+/// Returns whether any of these mounts lacked this cover.
+Result<bool> cover_one(const Subtree& claim, Cover cover, const std::vector<ClaimMount>& mounts) {
+  for (const ClaimMount& found : mounts) {
     const std::string& directory = found.mount.directory;
     if (cover_of(found.top) == cover) continue;
     // kubelet removes a subPath itself, with one unmount (doCleanSubPath() in
@@ -206,10 +206,22 @@ Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log) {
     killed.kill();
     if (!killed.processes().empty() && std::exchange(logged, killed.processes()) != killed.processes())
       log.warning("this node has lost the lock of {}; killed its users: {}", claim.root, fmt::join(logged, ", "));
-    TRY(const bool covered, cover_one(claim, cover));
+    TRY(const bool covered, cover_one(claim, cover, mounts_of(claim)));
     clean = killed.empty() && !covered ? clean + 1 : 0;
     if (!killed.empty()) std::this_thread::sleep_for(std::chrono::milliseconds(20));
   }
+  return {};
+}
+
+Result<> restore_access(const Subtree& claim, const Evictions::Pods& evicted) {
+  const auto stays = [&evicted](const ClaimMount& one) { return !is_of_pods(one.mount.directory, evicted); };
+  for (bool covered = true; covered;) {
+    std::vector<ClaimMount> mounts = mounts_of(claim);
+    std::erase_if(mounts, stays);
+    TRY(covered, cover_one(claim, Cover::moved, mounts));
+  }
+  for (const ClaimMount& one : mounts_of(claim))
+    if (stays(one)) TRY_VOID(uncover(one.mount.directory));
   return {};
 }
 

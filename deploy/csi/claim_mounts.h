@@ -18,6 +18,7 @@
 #include "base/mount_table.h"
 #include "base/process/victims.h"
 #include "base/result.h"
+#include "deploy/csi/evictions.h"
 
 namespace corral::csi {
 
@@ -32,7 +33,7 @@ struct Subtree {
 enum class Cover {
   none,
   fenced,  ///< the node has lost the claim's lock, and may get it back
-  moved,   ///< another node has had the claim since, or has deleted it
+  moved,   ///< another node has had the claim since, has deleted it, or has evicted the pod
   dead,    ///< it replaces a mount whose process has exited
 };
 /// Which cover this mount is.
@@ -54,6 +55,8 @@ bool is_in_use(const Subtree& claim, const std::vector<MountEntry>& table = read
 
 /// Returns when no pod can reach the claim any more. `cover` says why.
 Result<> revoke_access(const Subtree& claim, Cover cover, const Logger& log);
+/// Undoes that after a rejoin, except for the evicted pods, which lose the claim for good.
+Result<> restore_access(const Subtree& claim, const Evictions::Pods& evicted);
 /// Detaches the mounts on the directory, and leaves a cover in their place. Returns false if the path leads to no
 /// mount.
 Result<bool> replace_with_cover(const std::string& directory, Cover cover);

@@ -7,6 +7,7 @@
 ///     kubernetes/static/HASH[.user.NODE]  the same for a static volume, which is any directory outside `kubernetes`
 ///     kubernetes/snapshots/NAME.snapshot  claim.json from the cut on, and data when the copy is complete
 ///     kubernetes/unfinished/NAME          a claim or snapshot that is being created or deleted
+///     kubernetes/evictions                pods that must not write again (evictions.h)
 ///     kubernetes/lock                     a byte of this file is locked for each claim that is being changed or owned
 ///
 /// One rename between the two directories creates or deletes a claim, so a claim is never seen incomplete. Whatever is
@@ -100,6 +101,9 @@ class Claims {
   static Result<Claims> open(SharedVolume& volume);
   static Result<Claims> open_mounted(SharedVolume& volume);
 
+  /// Keeps the result of StallWatch::begin_call(), or drops it when the call has got its reply.
+  void set_call(std::shared_ptr<const void> call) { call_ = std::move(call); }
+
   /// Fails with ABORTED if another request holds the lock, on any node.
   Result<ClaimLock> lock(const std::string& name) const;
   Result<ClaimLock> lock_shared(const std::string& name) const;
@@ -159,6 +163,7 @@ class Claims {
   Result<std::map<std::string, ClaimRecord>> records_in(const std::string& directory) const;
 
   SharedVolume* volume_;
+  std::shared_ptr<const void> call_;
   FileDescriptor root_;
   FileDescriptor top_;
   FileDescriptor claims_;

@@ -4,8 +4,12 @@
 #include <array>
 #include <ranges>
 
+#include <fcntl.h>
 #include <fmt/ranges.h>
 #include <nlohmann/json.hpp>
+
+#include "deploy/csi/files.h"
+#include "deploy/csi/status.h"
 
 namespace corral::csi {
 
@@ -54,13 +58,6 @@ Result<VolumeSettings> parse_volume(const std::string& name, const nlohmann::jso
   return volume;
 }
 
-}  // namespace
-
-bool is_plain_name(std::string_view name, std::size_t most) {
-  return !name.empty() && name.size() <= most && name[0] != '-' &&
-         name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == std::string_view::npos;
-}
-
 Result<std::vector<VolumeSettings>> parse_volumes(const std::string& text) {
   nlohmann::json all;
   try {
@@ -78,6 +75,22 @@ Result<std::vector<VolumeSettings>> parse_volumes(const std::string& text) {
       return fail(EINVAL, "two volumes have the device {}", volume->device);
     volumes.push_back(*std::move(volume));
   }
+  return volumes;
+}
+
+}  // namespace
+
+bool is_plain_name(std::string_view name, std::size_t most) {
+  return !name.empty() && name.size() <= most && name[0] != '-' &&
+         name.find_first_not_of("abcdefghijklmnopqrstuvwxyz0123456789-") == std::string_view::npos;
+}
+
+Result<std::vector<VolumeSettings>> read_volumes(const std::string& path) {
+  const FileDescriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!file) return fail_errno("{}", path);
+  TRY(const std::string text, read_all(file));
+  Result<std::vector<VolumeSettings>> volumes = parse_volumes(text);
+  if (!volumes) return std::unexpected(volumes.error().within(path));
   return volumes;
 }
 

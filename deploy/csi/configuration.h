@@ -25,6 +25,6 @@ bool is_plain_name(std::string_view name, std::size_t most);
 /// A volume's name becomes part of its lock table.
 constexpr std::size_t kMostVolumeNameBytes = 30;
 
-Result<std::vector<VolumeSettings>> parse_volumes(const std::string& text);
+Result<std::vector<VolumeSettings>> read_volumes(const std::string& path);
 
 }  // namespace corral::csi

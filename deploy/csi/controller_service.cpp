@@ -6,6 +6,7 @@
 
 #include "deploy/csi/claim_users.h"
 #include "deploy/csi/driver.h"
+#include "deploy/csi/jobs.h"
 
 namespace corral::csi {
 
@@ -237,7 +238,7 @@ Result<v1::ValidateVolumeCapabilitiesResponse> validate_capabilities(
 }
 
 /// Without parameters, the question is about all volumes.
-Result<v1::GetCapacityResponse> get_capacity(Driver& driver, const v1::GetCapacityRequest& request) {
+Result<v1::GetCapacityResponse> measure_capacity(Driver& driver, const v1::GetCapacityRequest& request) {
   v1::GetCapacityResponse reply;
   if (!check_capabilities(request.volume_capabilities())) return reply;
   std::string wanted;
@@ -247,7 +248,7 @@ Result<v1::GetCapacityResponse> get_capacity(Driver& driver, const v1::GetCapaci
   TRY(const double overcommit, overcommit_in(request.parameters()));
   for (const auto& [name, volume] : driver.volumes) {
     if (!wanted.empty() && name != wanted) continue;
-    TRY(const Claims claims, driver.open_claims(name));
+    TRY(const Claims claims, driver.open_claims(name, Driver::Caller::background));
     TRY(const Claims::Space space, claims.space());
     std::int64_t available = space.free_bytes;
     std::int64_t largest = space.total_bytes;
@@ -272,6 +273,11 @@ Result<v1::ControllerGetCapabilitiesResponse> controller_capabilities(const v1::
 }
 
 }  // namespace
+
+Result<v1::GetCapacityResponse> get_capacity(Driver& driver, const v1::GetCapacityRequest& request) {
+  return result_within(kMeasurementTakes, [&driver, request] { return measure_capacity(driver, request); })
+      .value_or(refuse(Status::unavailable, "the mount on node {} does not reply", driver.node));
+}
 
 Methods controller_service(Driver& driver) {
   return {

@@ -35,11 +35,15 @@ Result<unsigned long> bind_flag_named(const std::string& option) {
 
 }  // namespace
 
-Result<Claims> Driver::open_claims(const std::string& volume) {
+Result<Claims> Driver::open_claims(const std::string& volume, Caller caller) {
   const auto found = volumes.find(volume);
   if (found == volumes.end())
     return refuse(Status::failed_precondition, "volumes.json on node {} has no volume {}", node, volume);
-  return Claims::open(found->second);
+  TRY(std::shared_ptr<const void> call, stalls.at(volume).begin_call());
+  if (caller == Caller::background) call.reset();
+  TRY(Claims claims, Claims::open(found->second));
+  claims.set_call(std::move(call));
+  return claims;
 }
 
 Result<ClaimId> claim_id_of(const std::string& volume_id) {

@@ -14,11 +14,10 @@
 #include <poll.h>
 #include <sys/eventfd.h>
 #include <sys/socket.h>
-#include <sys/stat.h>
 
 #include "base/file_descriptor.h"
 #include "base/quoted.h"
-#include "fs/control/unix_address.h"
+#include "deploy/csi/unix_server.h"
 
 namespace corral::csi {
 
@@ -34,7 +33,6 @@ constexpr std::uint32_t kMostStreams = 256;
 constexpr int kMostCalls = 1024;
 
 struct Endpoint {
-  FileDescriptor listener;
   Methods methods;
   Logger log;
   const std::atomic<unsigned>* epoch;
@@ -248,38 +246,13 @@ class GrpcConnection : public std::enable_shared_from_this<GrpcConnection> {
   std::vector<Finished> finished_;
 };
 
-Result<> accept_one(const std::shared_ptr<Endpoint>& endpoint) {
-  FileDescriptor socket(accept4(endpoint->listener.get(), nullptr, nullptr, SOCK_CLOEXEC));
-  if (!socket) return fail_errno("accepting a connection");
-  try {
-    std::thread([endpoint, socket = std::move(socket)] {
-      std::make_shared<GrpcConnection>(endpoint)->serve(socket);
-    }).detach();
-  } catch (const std::system_error& error) {
-    return fail(EAGAIN, "cannot start a thread: {}", error.what());
-  }
-  return {};
-}
-
 }  // namespace
 
 Result<> serve_grpc(const std::string& path, Methods methods, const Logger& log, const std::atomic<unsigned>* epoch) {
-  TRY(const UnixAddress address, UnixAddress::of(path));
-  FileDescriptor listener(socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  unlink(path.c_str());
-  // Nobody can connect before listen(), so the mode is set in time.
-  if (!listener || bind(listener.get(), address.get(), address.length()) != 0 || chmod(path.c_str(), 0600) != 0 ||
-      listen(listener.get(), SOMAXCONN) != 0)
-    return fail_errno("listening on {}", path);
-  std::thread([endpoint = std::make_shared<Endpoint>(std::move(listener), std::move(methods), log, epoch)] {
-    for (;;) {
-      if (const Result<> accepted = accept_one(endpoint); !accepted) {
-        endpoint->log.warning("{}", accepted.error().describe());
-        std::this_thread::sleep_for(std::chrono::seconds(1));
-      }
-    }
-  }).detach();
-  return {};
+  const auto endpoint = std::make_shared<Endpoint>(std::move(methods), log, epoch);
+  return serve_connections(path, log, [endpoint](const FileDescriptor& socket) {
+    std::make_shared<GrpcConnection>(endpoint)->serve(socket);
+  });
 }
 
 }  // namespace corral::csi

@@ -1,14 +1,9 @@
 #include "deploy/csi/health.h"
 
 #include <algorithm>
-#include <array>
 #include <thread>
 
 #include <fmt/ranges.h>
-#include <netinet/in.h>
-#include <sys/socket.h>
-
-#include "deploy/csi/status.h"
 
 namespace corral::csi {
 
@@ -39,9 +34,10 @@ void Health::check_forever(SharedVolume& volume) {
     if (problem != logged && problem.empty()) volume.log().info("this node can use the volume again");
     if (problem != logged && !problem.empty()) volume.log().warning("this node is not ready: {}", problem);
     logged = problem;
+    const std::optional<std::vector<std::string>> changed = problem.empty() ? volume.changed_fields() : std::nullopt;
     {
       const std::lock_guard lock(mutex_);
-      findings_[volume.settings().name] = {.problem = problem};
+      findings_[volume.settings().name] = {.problem = problem, .changed = changed};
     }
     checked_.notify_all();
     // Without a mount, each check is a login to the target.
@@ -49,14 +45,16 @@ void Health::check_forever(SharedVolume& volume) {
   }
 }
 
+std::string Health::Finding::current_problem() const {
+  if (problem && (!problem->empty() || Clock::now() <= when + kCheckHangs)) return *problem;
+  return "the disk has not replied yet";
+}
+
 std::vector<std::string> Health::problems() const {
   std::vector<std::string> found;
-  for (const auto& [name, finding] : findings_) {
-    std::string problem = finding.problem.value_or("");
-    if (problem.empty() && (!finding.problem || Clock::now() > finding.when + kCheckHangs))
-      problem = "the disk has not replied yet";
-    if (!problem.empty()) found.push_back(fmt::format("volume {}: {}", name, problem));
-  }
+  for (const auto& [name, finding] : findings_)
+    if (const std::string problem = finding.current_problem(); !problem.empty())
+      found.push_back(fmt::format("volume {}: {}", name, problem));
   return found;
 }
 
@@ -83,30 +81,17 @@ bool Health::may_provision() {
   return failed == 0 || (failed < findings_.size() && stepped_down_ && Clock::now() > *stepped_down_ + kStepDownFor);
 }
 
-Result<> Health::serve_http(std::uint16_t port) {
-  FileDescriptor listener(socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0));
-  const sockaddr_in address{AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}, {}};
-  const int on = 1;
-  if (setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on)) != 0 ||
-      bind(listener.get(), reinterpret_cast<const sockaddr*>(&address), sizeof(address)) != 0 ||
-      listen(listener.get(), SOMAXCONN) != 0)
-    return fail_errno("choose another --health-port: listening on 127.0.0.1:{}", port);
-  std::thread([this, listener = std::move(listener)] {
-    for (std::array<char, 4096> request{};;) {
-      const FileDescriptor client(accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC));
-      if (!client) std::this_thread::sleep_for(std::chrono::seconds(1));
-      const timeval patience{.tv_sec = 1, .tv_usec = 0};
-      setsockopt(client.get(), SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof(patience));
-      if (read(client.get(), request.data(), request.size()) <= 0) continue;
-      const std::lock_guard lock(mutex_);
-      const std::vector<std::string> found = problems();
-      const std::string reply =
-          fmt::format("HTTP/1.0 {}\r\nContent-Type: text/plain\r\n\r\n{}\n",
-                      found.empty() ? "200 OK" : "503 Service Unavailable", fmt::join(found, "\n"));
-      send(client.get(), reply.data(), reply.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
-    }
-  }).detach();
-  return {};
+std::vector<std::string> Health::current_problems() {
+  const std::lock_guard lock(mutex_);
+  return problems();
+}
+
+NodeReport Health::report() {
+  const std::lock_guard lock(mutex_);
+  NodeReport report;
+  for (const auto& [name, finding] : findings_)
+    report.volumes[name] = {.usable = finding.current_problem().empty(), .changed = finding.changed};
+  return report;
 }
 
 }  // namespace corral::csi

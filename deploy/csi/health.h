@@ -1,4 +1,4 @@
-/// Whether this node can use its volumes, for kubelet's readiness probe and for the sidecars.
+/// Whether this node can use its volumes, for kubelet's readiness probe, the monitor and the sidecars.
 ///
 /// The sidecars call only the driver of their own node. They exit when they have lost its connection, and after their
 /// restart they wait for Probe before they run for leader (ExitOnConnectionLoss() and ProbeForever() in csi-lib-utils).
@@ -17,6 +17,7 @@
 #include <optional>
 #include <string>
 
+#include "deploy/csi/monitor_messages.h"
 #include "deploy/csi/shared_volume.h"
 
 namespace corral::csi {
@@ -26,8 +27,9 @@ class Health {
  public:
   /// Starts to check the volumes.
   void watch(std::map<std::string, SharedVolume>& volumes, const Logger& log);
-  /// Replies to every HTTP request on this port of 127.0.0.1, with 200 or with 503 and the problems.
-  Result<> serve_http(std::uint16_t port);
+  /// One for each volume that this node cannot use.
+  std::vector<std::string> current_problems();
+  NodeReport report();
 
   /// Waits a little for the first checks.
   bool may_provision();
@@ -37,8 +39,11 @@ class Health {
  private:
   using Clock = std::chrono::steady_clock;
   struct Finding {
-    std::optional<std::string> problem;  ///< none before the first check, and empty for a healthy volume
+    std::optional<std::string> problem;               ///< none before the first check, and empty for a healthy volume
+    std::optional<std::vector<std::string>> changed;  ///< SharedVolume::changed_fields()
     Clock::time_point when = Clock::now();
+
+    std::string current_problem() const;
   };
   [[noreturn]] void check_forever(SharedVolume& volume);
   [[noreturn]] void step_down_when_due(const Logger& log);

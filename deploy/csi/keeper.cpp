@@ -58,20 +58,31 @@ Result<FileDescriptor> Keeper::borrow() const {
 }
 
 void Keeper::dismiss(const PublishedClaims& published, dev_t device) const {
-  CHECK_INVARIANT(!published.any_locked());
+  CHECK_INVARIANT(!published.any_kept());
   unlink(socket_path(published.directory(), device).c_str());
+  take_description();
+}
+
+Result<Keeper> Keeper::replace(const SharedVolume& volume, dev_t device) const {
+  TRY(const FileDescriptor locks, borrow());
+  TRY(Keeper successor, start(volume, device, locks));
+  take_description();
+  return successor;
+}
+
+void Keeper::take_description() const {
   if (const auto parked = OneDescriptor::receive(queue_.get(), MSG_DONTWAIT)) close(parked->descriptors[0]);
 }
 
 Result<> hold_rejoin(dev_t device) {
   return place_hold(device, MountHold::rejoin,
-                    "corral-keeper must stop the pods of ReadWriteOnce claims; if that process is stopped, send it "
+                    "corral-keeper must stop the pods whose claims may have moved; if that process is stopped, send it "
                     "SIGCONT, and if it is gone, start corral-csi on this node");
 }
 
 Result<> allow_rejoin(const PublishedClaims& published, dev_t device, const Logger& log) {
   for (const auto& [name, use] : published.all())
-    if (use == Use::exclusive) TRY_VOID(revoke_access({device, data_path(name)}, Cover::fenced, log));
+    if (published.is_revoked(use)) TRY_VOID(revoke_access({device, data_path(name)}, Cover::fenced, log));
   return release_hold(device, MountHold::rejoin);
 }
 

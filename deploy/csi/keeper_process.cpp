@@ -75,8 +75,8 @@ class KeeperProcess {
   }
 
   bool needs_locks(const PublishedClaims& published) const {
-    return std::ranges::any_of(published.all(), [this](const auto& claim) {
-      return claim.second != Use::shared && is_in_use({device_, data_path(claim.first)});
+    return std::ranges::any_of(published.all(), [&](const auto& claim) {
+      return published.is_kept(claim.second) && is_in_use({device_, data_path(claim.first)});
     });
   }
 

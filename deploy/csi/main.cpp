@@ -2,7 +2,6 @@
 #include <array>
 #include <cstdlib>
 #include <filesystem>
-#include <mutex>
 
 #include <fcntl.h>
 #include <getopt.h>
@@ -15,8 +14,9 @@
 #include "deploy/csi/chap_logins.h"
 #include "deploy/csi/claim_list.h"
 #include "deploy/csi/driver.h"
-#include "deploy/csi/files.h"
 #include "deploy/csi/keeper_process.h"
+#include "deploy/csi/monitor/monitor.h"
+#include "deploy/csi/shared_log.h"
 #include "deploy/csi/shutdown.h"
 #include "deploy/csi/upkeep.h"
 #include "dlm/cluster/program_version.h"
@@ -27,6 +27,7 @@ namespace {
 
 constexpr const char* kDriverUsage = R"(Usage: corral-csi --node NAME --volumes FILE [OPTION...]
        corral-csi claims [--json | --manifests] [--volume NAME] [--storage-class NAME] MOUNTPOINT
+       corral-csi monitor --volumes FILE --sockets DIRECTORY [--evict]
 The CSI driver for Kubernetes. More: man corral-csi
   --node NAME               this node's name in Kubernetes
   --volumes FILE            the volumes, in JSON
@@ -34,23 +35,12 @@ The CSI driver for Kubernetes. More: man corral-csi
   --kubelet-directory PATH  kubelet's root directory on the host (/var/lib/kubelet)
   --state-directory PATH    for the tools, the mounts and the controller's socket (/var/lib/corral-csi)
   --health-port PORT        reply to kubelet's readiness probe on this port of 127.0.0.1
+  --report-address ADDRESS  serve the monitor on that port of this address
+  --metrics                 serve the mounts' metrics there too
+  --evictable               let the monitor evict this node's pods while it is fenced
   --upgrade-mounts          switch running mounts to this driver's mount.corral
   --version
 )";
-
-/// Standard error, for many threads.
-class SharedLogSink final : public LogSink {
- public:
-  bool enabled(LogLevel level) const override { return sink_.enabled(level); }
-  void write(LogLevel level, std::string_view line) override {
-    const std::lock_guard lock(mutex_);
-    sink_.write(level, line);
-  }
-
- private:
-  std::mutex mutex_;
-  SystemLogSink sink_{"corral-csi", LogLevel::info, true, false};
-};
 
 struct DriverOptions {
   std::string node;
@@ -58,7 +48,8 @@ struct DriverOptions {
   pid_t host_pid = 0;
   std::string kubelet_directory = "/var/lib/kubelet";
   std::string state_directory = "/var/lib/corral-csi";
-  std::uint16_t health_port = 0;
+  HttpOptions http;
+  bool is_evictable = false;
   bool upgrade_mounts = false;
 };
 
@@ -68,12 +59,15 @@ struct DriverOptions {
 }
 
 DriverOptions parse_driver_options(int argc, char** argv) {
-  constexpr std::array<option, 10> kOptions{{{"node", required_argument, nullptr, 'n'},
+  constexpr std::array<option, 13> kOptions{{{"node", required_argument, nullptr, 'n'},
                                              {"volumes", required_argument, nullptr, 'v'},
                                              {"host-pid", required_argument, nullptr, 'p'},
                                              {"kubelet-directory", required_argument, nullptr, 'k'},
                                              {"state-directory", required_argument, nullptr, 's'},
                                              {"health-port", required_argument, nullptr, 'r'},
+                                             {"report-address", required_argument, nullptr, 'a'},
+                                             {"metrics", no_argument, nullptr, 'm'},
+                                             {"evictable", no_argument, nullptr, 'e'},
                                              {"upgrade-mounts", no_argument, nullptr, 'u'},
                                              {"version", no_argument, nullptr, 'V'},
                                              {"help", no_argument, nullptr, 'h'},
@@ -98,8 +92,17 @@ DriverOptions parse_driver_options(int argc, char** argv) {
         options.state_directory = optarg;
         break;
       case 'r':
-        options.health_port = parse_number<std::uint16_t>(optarg).value_or(0);
-        if (options.health_port == 0) exit_with_usage("corral-csi: --health-port needs a port from 1 to 65535\n");
+        options.http.port = parse_number<std::uint16_t>(optarg).value_or(0);
+        if (options.http.port == 0) exit_with_usage("corral-csi: --health-port needs a port from 1 to 65535\n");
+        break;
+      case 'a':
+        options.http.report_address = optarg;
+        break;
+      case 'm':
+        options.http.metrics = true;
+        break;
+      case 'e':
+        options.is_evictable = true;
         break;
       case 'u':
         options.upgrade_mounts = true;
@@ -121,16 +124,10 @@ DriverOptions parse_driver_options(int argc, char** argv) {
     exit_with_usage("corral-csi: a node name cannot contain a comma or a space\n");
   if (!options.kubelet_directory.starts_with('/') || !options.state_directory.starts_with('/'))
     exit_with_usage("corral-csi: the directories must be absolute paths\n");
+  if ((options.http.metrics && options.http.report_address.empty()) ||
+      (!options.http.report_address.empty() && options.http.port == 0))
+    exit_with_usage("corral-csi: --metrics needs --report-address, and that needs --health-port\n");
   return options;
-}
-
-Result<std::vector<VolumeSettings>> read_volumes(const std::string& path) {
-  const FileDescriptor file(open(path.c_str(), O_RDONLY | O_CLOEXEC));
-  if (!file) return fail_errno("{}", path);
-  TRY(const std::string text, read_all(file));
-  Result<std::vector<VolumeSettings>> volumes = parse_volumes(text);
-  if (!volumes) return std::unexpected(volumes.error().within(path));
-  return volumes;
 }
 
 Result<FileDescriptor> open_own_directory() {
@@ -155,7 +152,7 @@ void reset_process() {
 /// The sidecars' socket lacks the node service, so their pod cannot mount anything over the host's directories.
 /// Returns the socket that makes kubelet register the driver.
 Result<std::string> serve_sockets(Driver& driver, const DriverOptions& options) {
-  if (options.health_port != 0) TRY_VOID(driver.health.serve_http(options.health_port));
+  if (options.http.port != 0) TRY_VOID(serve_http(driver, options.http));
   const std::string& kubelet = options.kubelet_directory;
   const std::string registry = kubelet + "/plugins_registry";
   if (access(registry.c_str(), F_OK) != 0)
@@ -173,6 +170,7 @@ Result<std::string> serve_sockets(Driver& driver, const DriverOptions& options) 
   controller.merge(snapshot_service(driver));
   TRY_VOID(serve_grpc(driver.host.path("controller/csi.sock"), with_identity(std::move(controller)), driver.log,
                       &driver.health.step_downs()));
+  TRY_VOID(serve_monitor(driver));
   TRY_VOID(serve_grpc(endpoint, with_identity(node_service(driver)), driver.log));
   TRY_VOID(serve_grpc(registration, registration_service(endpoint, driver.log), driver.log));
   return registration;
@@ -190,8 +188,7 @@ Result<std::string> serve_sockets(Driver& driver, const DriverOptions& options) 
     _exit(1);
   }
   for (auto& [name, volume] : driver.volumes)
-    start_upkeep(volume, driver.ownerships.at(name), volume.settings().format_on == driver.node,
-                 options.upgrade_mounts);
+    start_upkeep(driver, volume, {options.kubelet_directory, options.upgrade_mounts});
   driver.log.info("version {} is serving on node {}", cluster::release_version(), driver.node);
   for (int received = 0; sigwait(&signals, &received) != 0;) {
   }
@@ -216,7 +213,8 @@ Result<> run_driver(const DriverOptions& options, const Logger& log) {
   for (const VolumeSettings& volume : volumes)
     driver.volumes.try_emplace(volume.name, host, volume, options.node, log);
   for (auto& [name, volume] : driver.volumes) {
-    driver.ownerships.try_emplace(name, volume);
+    driver.ownerships.try_emplace(name, volume, options.is_evictable);
+    driver.stalls.try_emplace(name, volume);
     driver.views.try_emplace(name, volume);
   }
   if (const Result<> ordered = order_shutdown(host); !ordered)
@@ -229,6 +227,7 @@ Result<> run_driver(const DriverOptions& options, const Logger& log) {
 void run_subcommand(const std::vector<std::string>& words) {
   if (words.empty()) return;
   const auto command = words[0] == "claims"      ? list_claims
+                       : words[0] == "monitor"   ? run_monitor
                        : words[0] == "keep"      ? run_keeper
                        : words[0] == "stop-pods" ? stop_pods
                        : words[0] == "hold-view" ? hold_view

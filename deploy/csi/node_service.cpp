@@ -2,11 +2,9 @@
 #include <algorithm>
 #include <filesystem>
 #include <functional>
-#include <future>
 #include <memory>
 #include <mutex>
 #include <set>
-#include <thread>
 
 #include <fcntl.h>
 #include <sys/mount.h>
@@ -20,6 +18,7 @@
 #include "deploy/csi/driver.h"
 #include "deploy/csi/files.h"
 #include "deploy/csi/fs_group.h"
+#include "deploy/csi/jobs.h"
 
 namespace corral::csi {
 
@@ -115,13 +114,20 @@ void add_usage(v1::NodeGetVolumeStatsResponse& reply, v1::VolumeUsage::Unit unit
   usage.set_available(static_cast<std::int64_t>(available));
 }
 
+v1::NodeGetVolumeStatsResponse with_condition(v1::NodeGetVolumeStatsResponse reply, const std::string& problem) {
+  reply.mutable_volume_condition()->set_abnormal(!problem.empty());
+  reply.mutable_volume_condition()->set_message(problem.empty() ? "the claim is healthy" : escaped(problem));
+  return reply;
+}
+
 /// Adds the usage to the reply, or returns why the claim does not work. It goes through the volume's own mount, because
 /// a call that hangs on the pod's mount would keep that from being unmounted.
 std::string measure(const Host& host, const MountEntry& mount, const ClaimId& id,
                     v1::NodeGetVolumeStatsResponse& reply) {
   const Cover cover = cover_on(mount.directory);
   if (cover == Cover::moved)
-    return "the claim has moved to another node, or was deleted, while this node was fenced; delete the pod";
+    return "the claim has moved to another node or was deleted, or the pod was evicted, while this node was fenced; "
+           "delete the pod";
   if (!mount.is_corral()) return "the claim's mount is gone; delete the pod";
   if (std::string problem = mount_problem(mount); !problem.empty()) return problem;
   if (cover == Cover::fenced) return "this node was fenced, and has not got the claim's lock back yet";
@@ -207,12 +213,12 @@ class NodeService {
     if (!mount || (cover_of(*mount) == Cover::none && !shows_claim(*mount, id.name)))
       return refuse(Status::not_found, "{} is not published at {}", id.text(), request.volume_path());
     TRY(const auto at_path, measurements_.enter(*path));
-    v1::NodeGetVolumeStatsResponse reply;
-    std::string problem = measure(driver_.host, *mount, id, reply);
-    if (problem.empty()) problem = warning_about(id);
-    reply.mutable_volume_condition()->set_abnormal(!problem.empty());
-    reply.mutable_volume_condition()->set_message(problem.empty() ? "the claim is healthy" : escaped(problem));
-    return reply;
+    const auto measured = result_within(kMeasurementTakes, [this, at_path, mount = *mount, id] {
+      v1::NodeGetVolumeStatsResponse usage;
+      const std::string problem = measure(driver_.host, mount, id, usage);
+      return with_condition(std::move(usage), problem.empty() ? warning_about(id) : problem);
+    });
+    return measured.value_or(with_condition({}, "the claim does not reply; see corral status"));
   }
 
  private:
@@ -242,10 +248,7 @@ class NodeService {
   void release_unused(const std::string& volume) const {
     const auto found = driver_.ownerships.find(volume);
     if (found == driver_.ownerships.end()) return;
-    std::packaged_task<Result<>()> release([&ownership = found->second] { return ownership.reconcile(); });
-    const std::future<Result<>> released = release.get_future();
-    std::thread(std::move(release)).detach();
-    released.wait_for(std::chrono::seconds(10));
+    result_within(std::chrono::seconds(10), [&ownership = found->second] { return ownership.reconcile(); });
   }
 
   /// What is wrong with a claim whose mount works, or empty.
@@ -262,10 +265,11 @@ class NodeService {
   static Result<> detach_if_dead(const std::string& target, const ClaimId& id) {
     const std::optional<MountEntry> mount = mount_under_covers(target);
     if (!mount || !shows_claim(*mount, id.name)) return {};
+    // A mount with a process may hang, and is not touched here.
+    if (!has_exited(*mount)) return {};
     const Result<unsigned long> flags = mount_flags_at(target);
-    const bool is_dead =
-        cover_on(target) != Cover::none ? has_exited(*mount) : !flags && flags.error().code() == ENOTCONN;
-    if (is_dead) TRY_VOID(replace_with_cover(target, Cover::dead));
+    if (cover_on(target) != Cover::none || (!flags && flags.error().code() == ENOTCONN))
+      TRY_VOID(replace_with_cover(target, Cover::dead));
     return {};
   }
 

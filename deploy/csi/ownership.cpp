@@ -65,16 +65,19 @@ class Ownership::Pass {
     TRY_VOID(pass.find_unrecorded());
     Result<> done = work(pass);
     if (pass.keeper_) ownership.keeper_ = pass.keeper_->identity();
-    if (pass.keeper_ && !published.any_locked()) pass.keeper_->dismiss(published, pass.device_);
-    if (!published.any_exclusive()) TRY_VOID(release_hold(pass.device_, MountHold::rejoin));
+    if (pass.keeper_ && !published.any_kept()) pass.keeper_->dismiss(published, pass.device_);
+    if (!published.any_revoked()) TRY_VOID(release_hold(pass.device_, MountHold::rejoin));
     return done;
   }
 
   Result<> settle_all() {
+    TRY_VOID(become_evictable());
     Result<> outcome;
     for (const auto& [name, use] : std::map(published_.all()))
       if (const Result<> settled = settle(name); !settled) outcome = std::unexpected(settled.error().within(name));
-    return outcome ? log_moves() : outcome;
+    TRY_VOID(outcome);
+    TRY_VOID(log_moves());
+    return announce_evictable();
   }
 
   Result<> stand_in_for_keeper() {
@@ -84,6 +87,7 @@ class Ownership::Pass {
 
   Result<> publish(const Publication& wanted, const std::function<Result<>()>& bind) {
     const std::string& name = wanted.name;
+    TRY_VOID(become_evictable());
     TRY_VOID(settle(name));
     // kubelet repeats the call for running pods when it restarts.
     const std::vector<ClaimMount> mounts = mounts_of(subtree(name));
@@ -95,7 +99,8 @@ class Ownership::Pass {
     // The entry comes first, so that a lock is released even if the driver dies right after taking it.
     if (!published_.all().contains(name)) TRY_VOID(published_.set(name, Use::shared));
     if (use_of(name) == Use::unknown) return refuse(Status::failed_precondition, "{} {}", name, kUnknownUse);
-    Result<> done = wanted.one_node ? make_exclusive(name) : Result<>();
+    Result<> done = wanted.one_node ? make_exclusive(name) : keep_shared(name);
+    if (done) done = refuse_evicted(wanted.target);
     if (done && is_new) done = admit(wanted);
     if (done) done = require_incarnation();
     if (done) done = bind();
@@ -171,7 +176,62 @@ class Ownership::Pass {
     return !claim;
   }
 
-  Result<bool> lock(const std::string& name, short type) {
+  /// A keeper of release 0.4.0 would not revoke the shared claims.
+  Result<> become_evictable() {
+    if (ownership_.is_evictable_ != true || published_.is_evictable()) return {};
+    TRY_VOID(require_incarnation());
+    if (keeper_) {
+      TRY(keeper_, keeper_->replace(volume_, device_));
+    }
+    return published_.set_evictable(true);
+  }
+
+  /// Every claim is settled. Other nodes may evict this one's pods only while the keeper would stop them all.
+  Result<> announce_evictable() {
+    const std::optional<bool> wanted = ownership_.is_evictable_;
+    if (!wanted || !published_.is_evictable() || ownership_.enabled_on_ == device_) return {};
+    TRY(const Evictions evictions, open_evictions());
+    TRY_VOID(evictions.set_enabled(*wanted));
+    if (!*wanted) return published_.set_evictable(false);
+    ownership_.enabled_on_ = device_;
+    return {};
+  }
+
+  Result<Evictions> open_evictions() const {
+    TRY_VOID(require_incarnation());
+    return Evictions::open(volume_);
+  }
+
+  /// Call this only with the rejoin held. The result is then true until the keeper has revoked all access again.
+  Result<Evictions::Pods> evicted_pods() const {
+    TRY(const Evictions evictions, open_evictions());
+    return evictions.pods_of(volume_.node());
+  }
+
+  Result<> refuse_evicted(const std::string& target) const {
+    TRY(const Evictions::Pods evicted, evicted_pods());
+    if (!is_of_pods(target, evicted)) return {};
+    return refuse(Status::failed_precondition, "the pod was evicted while node {} was fenced; delete it",
+                  volume_.node());
+  }
+
+  /// Lets the claim's pods in again, after a rejoin.
+  Result<> readmit(const std::string& name) {
+    TRY(const Evictions::Pods evicted, evicted_pods());
+    TRY_VOID(restore_access(subtree(name), evicted));
+    ownership_.locked_.insert(name);
+    return {};
+  }
+
+  /// A shared claim needs no lock, but the keeper if its pods may be evicted.
+  Result<> keep_shared(const std::string& name) {
+    if (!published_.is_evictable() || ownership_.locked_.contains(name)) return {};
+    TRY_VOID(require_keeper());
+    TRY_VOID(hold_rejoin(device_));
+    return readmit(name);
+  }
+
+  Result<> require_keeper() {
     if (!keeper_) {
       TRY(const Claims claims, open_claims());
       TRY(const FileDescriptor file, claims.open_lock_file());
@@ -179,7 +239,11 @@ class Ownership::Pass {
       if (!locked) return refuse(Status::aborted, "another program has locked all of kubernetes/lock");
       TRY(keeper_, Keeper::start(volume_, device_, file));
     }
-    TRY_VOID(require_incarnation());
+    return require_incarnation();
+  }
+
+  Result<bool> lock(const std::string& name, short type) {
+    TRY_VOID(require_keeper());
     TRY(const FileDescriptor file, keeper_->borrow());
     return lock_byte(file, byte_of_claim(name), type);
   }
@@ -265,7 +329,8 @@ class Ownership::Pass {
       if (Result<> added = add_user(name); !added && status_of(added.error()) != Status::not_found) return added;
     if (use_of(name) == Use::unknown && ownership_.unknown_.insert(name).second)
       volume_.log().warning("{} {}", name, kUnknownUse);
-    return use_of(name) == Use::exclusive && !ownership_.locked_.contains(name) ? lock_again(name) : Result<>();
+    if (use_of(name) != Use::exclusive) return keep_shared(name);
+    return ownership_.locked_.contains(name) ? Result<>() : lock_again(name);
   }
 
   /// The claim is mounted, but this driver has not locked it through this keeper.
@@ -277,10 +342,7 @@ class Ownership::Pass {
     if (is_other(owner)) return give_up(name, "has moved to node " + owner.node);
     if (!locked) return refuse(Status::aborted, "another node has the lock of {}; trying again", name);
     TRY_VOID(become_owner(name));
-    for (const ClaimMount& one : mounts_of(subtree(name)))
-      TRY_VOID(uncover(one.mount.directory));
-    ownership_.locked_.insert(name);
-    return {};
+    return readmit(name);
   }
 
   Result<> give_up(const std::string& name, const std::string& why) {

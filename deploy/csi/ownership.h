@@ -7,6 +7,9 @@
 /// if that is still this node. While the claim is in use the file also has the node's incarnation, which keeps other
 /// nodes out even if somebody kills the keeper.
 ///
+/// If the node's pods may be evicted (evictions.h), the keeper stops those of all claims. Each gets its claim back
+/// after the rejoin, unless it is on record as evicted.
+///
 /// A claim whose access mode is unknown (Use::unknown) gets no lock, and no further pod on this node.
 #pragma once
 
@@ -29,7 +32,9 @@ struct Publication {
 /// One object for each volume. Any thread may call it. Claims are named by ClaimId::name.
 class Ownership {
  public:
-  explicit Ownership(SharedVolume& volume) : volume_(volume) {}
+  /// `is_evictable` is the driver's option. The keeper has none, and follows the host's record.
+  explicit Ownership(SharedVolume& volume, std::optional<bool> is_evictable = std::nullopt)
+      : volume_(volume), is_evictable_(is_evictable) {}
 
   /// Calls `bind` to mount the claim. A conflict with the claim's other users gives FAILED_PRECONDITION instead.
   Result<> publish(const Publication& wanted, const std::function<Result<>()>& bind);
@@ -43,12 +48,14 @@ class Ownership {
   class Pass;
 
   SharedVolume& volume_;
+  const std::optional<bool> is_evictable_;
   std::mutex passing_;
-  std::uint64_t keeper_ = 0;       ///< the identity of the keeper for which `locked_` is true
-  std::set<std::string> locked_;   ///< these claims need no more work
-  std::set<std::string> listed_;   ///< this node is among the ClaimUsers of these claims
-  std::set<std::string> moved_;    ///< the log has said that these claims have moved
-  std::set<std::string> unknown_;  ///< the log has said that the use of these claims is unknown
+  std::optional<dev_t> enabled_on_;  ///< the mount through which this driver has enabled evictions
+  std::uint64_t keeper_ = 0;         ///< the identity of the keeper for which `locked_` is true
+  std::set<std::string> locked_;     ///< these claims need no more work
+  std::set<std::string> listed_;     ///< this node is among the ClaimUsers of these claims
+  std::set<std::string> moved_;      ///< the log has said that these claims have moved
+  std::set<std::string> unknown_;    ///< the log has said that the use of these claims is unknown
 };
 
 }  // namespace corral::csi

@@ -16,6 +16,7 @@ namespace corral::csi {
 namespace {
 
 constexpr const char* kUseSuffix = ".use";
+constexpr const char* kEvictableFile = "evictable";
 
 }  // namespace
 
@@ -27,6 +28,7 @@ Result<PublishedClaims> PublishedClaims::lock(const std::string& directory, Wait
   if (!claims.directory_ || flock(claims.directory_.get(), LOCK_EX | (wait == Wait::yes ? 0 : LOCK_NB)) != 0)
     return fail_errno("locking {}", directory);
   TRY(const std::set<std::string> names, names_in(claims.directory_, "."));
+  claims.is_evictable_ = names.contains(kEvictableFile);
   for (const std::string& name : names) {
     if (!name.ends_with(kUseSuffix)) continue;
     TRY(const FileDescriptor file, open_below(claims.directory_, name, O_RDONLY));
@@ -44,12 +46,21 @@ PublishedClaims::~PublishedClaims() {
   if (directory_) flock(directory_.get(), LOCK_UN);
 }
 
-bool PublishedClaims::any_locked() const {
-  return std::ranges::any_of(uses_, [](const auto& claim) { return claim.second != Use::shared; });
+bool PublishedClaims::any_kept() const {
+  return std::ranges::any_of(uses_, [this](const auto& claim) { return is_kept(claim.second); });
 }
 
-bool PublishedClaims::any_exclusive() const {
-  return std::ranges::any_of(uses_, [](const auto& claim) { return claim.second == Use::exclusive; });
+bool PublishedClaims::any_revoked() const {
+  return std::ranges::any_of(uses_, [this](const auto& claim) { return is_revoked(claim.second); });
+}
+
+Result<> PublishedClaims::set_evictable(bool is_evictable) {
+  if (is_evictable)
+    TRY_VOID(replace_file(directory_, kEvictableFile, "", 0600));
+  else if (unlinkat(directory_.get(), kEvictableFile, 0) != 0)
+    return fail_errno("removing the host's file {}", kEvictableFile);
+  is_evictable_ = is_evictable;
+  return {};
 }
 
 Result<> PublishedClaims::set(const std::string& name, Use use) {

@@ -28,8 +28,14 @@ class PublishedClaims {
   const FileDescriptor& directory() const { return directory_; }
   /// The key is ClaimId::name.
   const std::map<std::string, Use>& all() const { return uses_; }
-  bool any_locked() const;
-  bool any_exclusive() const;
+  /// Whether the host's pods may be evicted while it is fenced (evictions.h).
+  bool is_evictable() const { return is_evictable_; }
+  Result<> set_evictable(bool is_evictable);
+  /// Whether a claim with this use needs the keeper, and whether that revokes its access before a rejoin.
+  bool is_kept(Use use) const { return is_evictable_ || use != Use::shared; }
+  bool is_revoked(Use use) const { return is_evictable_ || use == Use::exclusive; }
+  bool any_kept() const;
+  bool any_revoked() const;
   Result<> set(const std::string& name, Use use);
   Result<> remove(const std::string& name);
 
@@ -38,6 +44,7 @@ class PublishedClaims {
 
   FileDescriptor directory_;
   std::map<std::string, Use> uses_;
+  bool is_evictable_ = false;
 };
 
 }  // namespace corral::csi

@@ -2,10 +2,12 @@
 
 #include <algorithm>
 #include <filesystem>
+#include <thread>
 
 #include <fcntl.h>
 #include <sys/stat.h>
 
+#include "base/disk/open_device.h"
 #include "base/fnv.h"
 #include "deploy/csi/blank_disk.h"
 #include "deploy/csi/status.h"
@@ -20,6 +22,8 @@ namespace {
 constexpr std::size_t kSpareJournals = 2;
 constexpr std::size_t kMostJournals = 64;
 constexpr std::size_t kMostNodeNameBytes = 64;
+/// kubelet gives a call two minutes (csiTimeout in pkg/volume/csi/csi_plugin.go).
+constexpr std::chrono::seconds kCallAwaitsMount(90);
 
 Result<nlohmann::json> ask(dev_t mount, const char* command) {
   return ask_mount(control_socket_path(mount), {{"command", command}}, std::chrono::seconds(3));
@@ -28,6 +32,16 @@ Result<nlohmann::json> ask(dev_t mount, const char* command) {
 Result<reports::Status> ask_status(dev_t mount) {
   return reply_as<reports::Status>(ask(mount, "status"));
 }
+
+struct GivenOptions {
+  std::string given{};
+};
+JSON_KEYS(GivenOptions, given)
+
+struct MetricsText {
+  std::string text{};
+};
+JSON_KEYS(MetricsText, text)
 
 /// The driver's part of `corral status --json`, which corral-status(8) describes.
 struct ListedNode {
@@ -54,6 +68,12 @@ Result<VolumeStatus> status_of_volume(const Host& host, const std::string& mount
   Result<VolumeStatus> status = decode<VolumeStatus>(nlohmann::json::parse(done.output, nullptr, false));
   if (!status || !status->cluster) return fail(EIO, "cannot list the nodes of {}: {}", mount_point, done.errors);
   return status;
+}
+
+/// Kubernetes allows longer node names than Corral does.
+std::string member_name_of(const std::string& node) {
+  if (node.size() <= kMostNodeNameBytes) return node;
+  return fmt::format("{}-{:016x}", node.substr(0, kMostNodeNameBytes - 17), fnv1a(node));
 }
 
 /// A mount accepts this command only while it has no incarnation (MountConsole::answer()).
@@ -92,10 +112,14 @@ SharedVolume::SharedVolume(const Host& host, VolumeSettings settings, std::strin
       mount_point_(host.path("volumes/" + settings_.name)),
       log_(log.with("volume " + settings_.name + ": ")) {}
 
-/// Kubernetes allows longer node names than Corral does.
 std::string SharedVolume::member_name() const {
-  if (node_.size() <= kMostNodeNameBytes) return node_;
-  return fmt::format("{}-{:016x}", node_.substr(0, kMostNodeNameBytes - 17), fnv1a(node_));
+  return member_name_of(node_);
+}
+
+/// The first two keep one pod's file lock, or a crash, from keeping all pods out.
+std::string SharedVolume::mount_options() const {
+  const std::string options = "oncrash=restart,lockholders=kill,node=" + member_name();
+  return settings_.options.empty() ? options : options + "," + settings_.options;
 }
 
 Result<FileDescriptor> SharedVolume::open_if_mounted() const {
@@ -113,10 +137,7 @@ Result<> SharedVolume::mount() const {
   // The attempt of another thread may have ended since the caller looked.
   if (open_if_mounted()) return {};
   if (mkdir(mount_point_.c_str(), 0700) != 0 && errno != EEXIST) return fail_errno("creating {}", mount_point_);
-  // These override the volume's options. One pod's file lock must not keep the node from rejoining, for all pods.
-  std::string options = "oncrash=restart,lockholders=kill,node=" + member_name();
-  if (!settings_.options.empty()) options += "," + settings_.options;
-  const Command command{.words = {host_.program("mount.corral"), "-o", options, settings_.device, mount_point_},
+  const Command command{.words = {host_.program("mount.corral"), "-o", mount_options(), settings_.device, mount_point_},
                         .outlives_pod = true,
                         .ends_with_driver = true};
   if (const Result<> done = host_.run(command); !done)
@@ -131,18 +152,21 @@ Result<FileDescriptor> SharedVolume::open_root() {
   if (root || (root.error().code() != ENOENT && root.error().code() != ENOTCONN)) return root;
 
   std::unique_lock lock(mutex_);
-  const bool first = !mounting_.valid();
-  // A deferred function runs in the first thread that waits for it, and the others wait for that thread.
-  if (first) mounting_ = std::async(std::launch::deferred, [this] { return mount(); }).share();
+  if (!mounting_.valid() || mounting_.wait_for(std::chrono::seconds(0)) == std::future_status::ready) {
+    std::packaged_task<Result<>()> task([this] {
+      Result<> done = mount();
+      mount_failed_ = !done;
+      return done;
+    });
+    mounting_ = task.get_future().share();
+    std::thread(std::move(task)).detach();
+  }
   const std::shared_future<Result<>> attempt = mounting_;
   lock.unlock();
+  if (attempt.wait_for(kCallAwaitsMount) != std::future_status::ready)
+    return refuse(Status::unavailable, "node {} is still mounting volume {}; see its syslog, and corral status", node_,
+                  settings_.name);
   const Result<>& mounted = attempt.get();
-  if (first) {
-    mount_failed_ = !mounted;
-    lock.lock();
-    mounting_ = {};
-    lock.unlock();
-  }
   if (!mounted) return std::unexpected(mounted.error());
   return open_if_mounted();
 }
@@ -183,6 +207,36 @@ Result<SharedVolume::Members> SharedVolume::members() const {
     members[node.incarnation] = node.name;
   }
   return members;
+}
+
+Result<bool> SharedVolume::is_out_of_cluster(const std::string& node) const {
+  TRY(const VolumeStatus status, status_of_volume(host_, mount_point_));
+  const std::vector<ListedNode>& nodes = status.cluster->nodes;
+  const auto is_this = [this](const ListedNode& one) { return one.name == member_name() && one.state == "online"; };
+  if (std::ranges::none_of(nodes, is_this)) return fail(EIO, "the mount on {} is not a member", mount_point_);
+  // The name in a damaged slot is unknown.
+  return std::ranges::none_of(nodes, [name = member_name_of(node)](const ListedNode& one) {
+    return one.state == "unknown" || (one.name == name && one.state != "offline");
+  });
+}
+
+std::optional<std::vector<std::string>> SharedVolume::changed_fields() const {
+  std::vector<std::string> changed;
+  const std::optional<MountEntry> mount = top_mount_on(mount_point_);
+  if (!mount) return changed;
+  const Result<reports::Status> status = ask_status(mount->device);
+  const Result<GivenOptions> options = reply_as<GivenOptions>(ask(mount->device, "options"));
+  if (!status || !options) return std::nullopt;
+  if (absolute_device_name(settings_.device) != status->device) changed.emplace_back("device");
+  if (options->given != mount_options()) changed.emplace_back("options");
+  return changed;
+}
+
+Result<std::string> SharedVolume::metrics() const {
+  const std::optional<MountEntry> mount = top_mount_on(mount_point_);
+  if (!mount) return "# EOF\n";
+  TRY(MetricsText metrics, reply_as<MetricsText>(ask(mount->device, "metrics")));
+  return std::move(metrics.text);
 }
 
 std::optional<std::uint64_t> SharedVolume::led_view() const {

@@ -40,7 +40,8 @@ class SharedVolume {
   /// The directory of the volume's PublishedClaims.
   std::string published_directory() const { return host_.path("published/" + settings_.name); }
 
-  /// Opens the volume's root directory, and mounts the volume first if need be. Any thread may call it.
+  /// Opens the volume's root directory, and mounts the volume first if need be. Any thread may call it. It fails
+  /// with UNAVAILABLE if the mount takes long, and that continues.
   Result<FileDescriptor> open_root();
   Result<FileDescriptor> open_if_mounted() const;
 
@@ -51,6 +52,15 @@ class SharedVolume {
   /// The names of the nodes that may still write to the volume, by incarnation.
   using Members = std::map<std::uint64_t, std::string>;
   Result<Members> members() const;
+  /// Whether the disk shows that this node of Kubernetes has to join before it can write again.
+  Result<bool> is_out_of_cluster(const std::string& node) const;
+
+  /// The mount's reply on its control socket. Fails with ENOENT without a mount. It never hangs, nor do the next two.
+  Result<reports::Status> local_status() const;
+  /// The fields of volumes.json that take effect only at the next mount. None if the mount does not reply.
+  std::optional<std::vector<std::string>> changed_fields() const;
+  /// In OpenMetrics' text format. There are none without a mount.
+  Result<std::string> metrics() const;
 
   /// Whether the volume is mounted here and this node leads its cluster. The leader does the periodic work, which is
   /// harmless if two nodes do it.
@@ -71,8 +81,7 @@ class SharedVolume {
 
  private:
   Result<> mount() const;
-  /// The mount's reply on its control socket, or an empty object.
-  Result<reports::Status> local_status() const;
+  std::string mount_options() const;
   /// The view's number, if this node is its leader.
   std::optional<std::uint64_t> led_view() const;
 
@@ -82,7 +91,7 @@ class SharedVolume {
   std::string mount_point_;
   Logger log_;
   std::mutex mutex_;
-  std::shared_future<Result<>> mounting_;  ///< valid while an attempt runs; all callers share its outcome
+  std::shared_future<Result<>> mounting_;  ///< the last attempt; its callers share its outcome
   std::atomic<bool> mount_failed_ = false;
   std::uint64_t view_with_spares_ = 0;
   bool has_applied_timeout_ = false;

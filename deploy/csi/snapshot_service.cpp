@@ -62,6 +62,7 @@ Result<StoredSnapshot> take_snapshot(Driver& driver, Claims claims, ClaimLock lo
     return std::unexpected(cut.error());
   }
   StoredSnapshot stored{.record = copy.record};
+  copy.claims.set_call({});
   std::thread([copy = std::move(copy), log = driver.log] { copy.run(log); }).detach();
   return stored;
 }

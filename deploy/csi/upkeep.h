@@ -1,14 +1,17 @@
 /// The work on a volume that no request asks for.
 #pragma once
 
-#include "deploy/csi/ownership.h"
-#include "deploy/csi/shared_volume.h"
+#include "deploy/csi/driver.h"
 
 namespace corral::csi {
 
-/// Starts threads that run until the process exits. They keep the claims' locks and spare journals, and remove
-/// unfinished claims. With `format` one formats a blank disk, and with `upgrade` one upgrades a mount that an earlier
-/// driver has made.
-void start_upkeep(SharedVolume& volume, Ownership& ownership, bool format, bool upgrade);
+struct UpkeepOptions {
+  std::string kubelet_directory;
+  bool upgrade_mounts = false;  ///< those that an earlier driver has made
+};
+
+/// Starts threads that run until the process exits. They keep the claims' locks and spare journals, format a blank
+/// disk, end a hung mount, and remove unfinished claims.
+void start_upkeep(Driver& driver, SharedVolume& volume, const UpkeepOptions& options);
 
 }  // namespace corral::csi

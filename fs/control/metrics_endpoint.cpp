@@ -40,22 +40,25 @@ Result<Addresses> resolve(const MetricsAddress& address) {
 }
 
 http::response<http::string_body> response_to(const http::request<http::empty_body>& request,
-                                              const MetricsEndpoint::Text& text) {
+                                              const MetricsEndpoint::Pages& pages) {
   http::response<http::string_body> response(http::status::ok, 11);
   if (request.method() != http::verb::get && request.method() != http::verb::head) {
     response.result(http::status::method_not_allowed);
-  } else if (request.target() != "/metrics") {
-    response.result(http::status::not_found);
-    response.body() = "There is only /metrics here.\n";
   } else {
-    response.set(http::field::content_type, kContentType);
-    response.body() = text();
+    HttpPage page = pages(std::string(request.target()));
+    response.result(page.status);
+    response.set(http::field::content_type, page.type);
+    response.body() = std::move(page.body);
   }
   response.prepare_payload();
   if (request.method() == http::verb::head) response.body().clear();
   return response;
 }
 }  // namespace
+
+HttpPage HttpPage::of_metrics(std::string text) {
+  return {.type = kContentType, .body = std::move(text)};
+}
 
 Result<MetricsAddress> MetricsAddress::parse(const std::string& text) {
   const std::size_t colon = text.rfind(':');
@@ -71,13 +74,22 @@ Result<MetricsAddress> MetricsAddress::parse(const std::string& text) {
 
 Result<std::unique_ptr<MetricsEndpoint>> MetricsEndpoint::listen(EventLoop& loop, const MetricsAddress& address,
                                                                  Text text, Logger log) {
+  const auto only_metrics = [text = std::move(text)](const std::string& path) {
+    if (path == "/metrics") return HttpPage::of_metrics(text());
+    return HttpPage{.status = 404, .body = "There is only /metrics here.\n"};
+  };
+  return listen(loop, address, Pages(only_metrics), std::move(log));
+}
+
+Result<std::unique_ptr<MetricsEndpoint>> MetricsEndpoint::listen(EventLoop& loop, const MetricsAddress& address,
+                                                                 Pages pages, Logger log) {
   TRY(Addresses found, resolve(address));
   FileDescriptor listener(::socket(found->ai_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0));
   const int reuse = 1;
   if (!listener || setsockopt(listener.get(), SOL_SOCKET, SO_REUSEADDR, &reuse, sizeof(reuse)) != 0 ||
       ::bind(listener.get(), found->ai_addr, found->ai_addrlen) != 0 || ::listen(listener.get(), kMetricsBacklog) != 0)
     return fail(errno, "cannot listen on {}:{} for metrics: {}", address.host, address.port, std::strerror(errno));
-  std::unique_ptr<MetricsEndpoint> endpoint(new MetricsEndpoint(std::move(text)));
+  std::unique_ptr<MetricsEndpoint> endpoint(new MetricsEndpoint(std::move(pages)));
   TRY(endpoint->server_,
       StreamServer::start(
           loop, std::move(listener), [self = endpoint.get()](StreamServer::Conversation& talk) { self->answer(talk); },
@@ -94,7 +106,7 @@ void MetricsEndpoint::answer(StreamServer::Conversation& talk) const {
   parser.put(boost::asio::buffer(talk.input), error);
   if (error == http::error::need_more && talk.input.size() <= kMostRequestBytes) return;
   http::response<http::string_body> response(http::status::bad_request, 11);
-  if (!error && parser.is_done()) response = response_to(parser.get(), text_);
+  if (!error && parser.is_done()) response = response_to(parser.get(), pages_);
   response.set(http::field::connection, "close");
   std::ostringstream bytes;
   bytes << response;

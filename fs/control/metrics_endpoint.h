@@ -1,4 +1,4 @@
-/// An HTTP endpoint that answers requests for /metrics with a text: what Prometheus and the like scrape.
+/// An HTTP endpoint for monitoring: what Prometheus and the like scrape.
 ///
 /// There is nothing to protect or to change behind it, and no TLS: it belongs on an address that only the monitoring
 /// reaches. Requests are parsed by Boost.Beast; whatever is not a small GET or HEAD request gets an error and is cut
@@ -26,20 +26,33 @@ struct MetricsAddress {
   bool operator==(const MetricsAddress&) const = default;
 };
 
+struct HttpPage {
+  unsigned status = 200;
+  std::string type = "text/plain";
+  std::string body{};
+
+  /// `text` is in OpenMetrics' text format.
+  static HttpPage of_metrics(std::string text);
+};
+
 class MetricsEndpoint {
  public:
   using Text = std::function<std::string()>;
+  using Pages = std::function<HttpPage(const std::string& path)>;
 
   /// `text` gives what is answered, in OpenMetrics' text format. The loop outlives the endpoint. EADDRINUSE and what
   /// else the system says, with the address.
   static Result<std::unique_ptr<MetricsEndpoint>> listen(EventLoop& loop, const MetricsAddress& address, Text text,
                                                          Logger log);
+  /// The same for other paths than /metrics.
+  static Result<std::unique_ptr<MetricsEndpoint>> listen(EventLoop& loop, const MetricsAddress& address, Pages pages,
+                                                         Logger log);
 
  private:
-  explicit MetricsEndpoint(Text text) : text_(std::move(text)) {}
+  explicit MetricsEndpoint(Pages pages) : pages_(std::move(pages)) {}
   void answer(StreamServer::Conversation& talk) const;
 
-  Text text_;
+  Pages pages_;
   std::unique_ptr<StreamServer> server_;
 };
 

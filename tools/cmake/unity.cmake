@@ -5,6 +5,7 @@ option(CORRAL_UNITY "Compile neighbouring sources together" ON)
 # The sources of a target are sorted by path and cut into units before each of these prefixes. A new file thus changes
 # one unit only. Add a prefix when a unit takes more than about 30 seconds to compile.
 set(CORRAL_UNITY_CUTS
+  deploy/csi/monitor/ deploy/csi/monitor_
   dlm/cluster/membership dlm/cluster/net
   base/disk/iscsi base/disk/k base/disk/multipath base/disk/n
   fs/core/data/file_s fs/core/e fs/core/n fs/core/r

@@ -41,8 +41,9 @@ struct Membership {
   std::vector<ViewMember> members{};
   Heartbeat heartbeat{};
   std::vector<NotFenced> not_fenced{};
+  bool cut_off = false;  ///< from the disk and from another member, which may have fenced this node
 };
-JSON_KEYS(Membership, view, leader, members, heartbeat, not_fenced)
+JSON_KEYS(Membership, view, leader, members, heartbeat, not_fenced, cut_off)
 
 struct Node {
   std::uint32_t slot = 0;

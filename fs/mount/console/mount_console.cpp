@@ -197,6 +197,7 @@ Task<Result<nlohmann::json>> MountConsole::answer(nlohmann::json request, std::s
   if (command_of(request) == "events") co_return nlohmann::json(events_.recent());
   if (command_of(request) == "waiting-events") co_return nlohmann::json(events_.waiting());
   if (command_of(request) == "lost") co_return answer_about_losses(parts_.front->continuity().losses(), request);
+  if (command_of(request) == "metrics") co_return nlohmann::json{{"text", metrics()}};
   if (command_of(request) == "release-superblock")
     co_return nlohmann::json{{"released", parts_.front->connection().release_superblock()}};
   if (command_of(request) == "options")

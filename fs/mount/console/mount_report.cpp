@@ -325,6 +325,7 @@ reports::Node MountReport::membership() const {
                                  .recent_worst_seconds = seconds(recent_worst),
                                  .worst_seconds = seconds(std::max(latency.worst(), overdue)),
                                  .slow = recent_worst >= core.timing().slow_heartbeat()};
+  shown.membership->cut_off = core.may_be_fenced(now);
   for (const auto& [victim, reason] : membership->fencing().not_fenced())
     shown.membership->not_fenced.push_back({.slot = victim.node.value, .reason = reason});
   return shown;

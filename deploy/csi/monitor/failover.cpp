@@ -1,0 +1,177 @@
+// Kubernetes does not replace a StatefulSet's pod until its node confirms that it has stopped. A fence is as good, once
+// the eviction is on record (evictions.h), so the monitor deletes such a pod by force.
+#include <algorithm>
+#include <array>
+#include <memory>
+#include <set>
+
+#include <fmt/ranges.h>
+
+#include "deploy/csi/jobs.h"
+#include "deploy/csi/monitor/monitor.h"
+
+namespace corral::csi {
+
+namespace {
+
+/// A pod can write through none of these to another node's storage.
+constexpr std::array kLocalVolumeKinds{"configMap", "downwardAPI", "emptyDir", "hostPath",
+                                       "image",     "projected",   "secret"};
+
+struct NodePod {
+  std::string name_space;
+  std::string name;
+  std::string uid;
+  nlohmann::json volumes;  ///< of its spec
+  bool is_replaceable = false;
+  bool is_terminating = false;
+
+  std::string path() const { return fmt::format("/api/v1/namespaces/{}/pods/{}", name_space, name); }
+};
+
+/// The node itself controls the mirror of a static pod.
+bool has_replacing_controller(const nlohmann::json& pod) {
+  return std::ranges::any_of(value_at(pod, "/metadata/ownerReferences"), [](const nlohmann::json& owner) {
+    const std::string kind = text_at(owner, "/kind");
+    return value_at(owner, "/controller") == true && kind != "DaemonSet" && kind != "Node";
+  });
+}
+
+Result<std::vector<NodePod>> pods_on(const KubeApi& api, const std::string& node) {
+  std::vector<NodePod> pods;
+  TRY_VOID(api.list("/api/v1/pods?fieldSelector=spec.nodeName%3D" + node, [&pods](const nlohmann::json& pod, bool) {
+    const std::string phase = text_at(pod, "/status/phase");
+    pods.push_back({.name_space = text_at(pod, "/metadata/namespace"),
+                    .name = text_at(pod, "/metadata/name"),
+                    .uid = text_at(pod, "/metadata/uid"),
+                    .volumes = value_at(pod, "/spec/volumes"),
+                    .is_replaceable = has_replacing_controller(pod) && phase != "Succeeded" && phase != "Failed" &&
+                                      value_at(pod, "/metadata/deletionGracePeriodSeconds") != 0,
+                    .is_terminating = !value_at(pod, "/metadata/deletionTimestamp").is_null()});
+  }));
+  return pods;
+}
+
+class Failover {
+ public:
+  explicit Failover(const Monitor& monitor) : monitor_(monitor) {}
+
+  Result<> evict_from_dead_nodes() {
+    TRY(const Mirror::Objects nodes, monitor_.nodes.objects());
+    Result<> outcome;
+    std::erase_if(known_, [&](const auto& one) { return !nodes.contains(one.first) || is_ready(nodes.at(one.first)); });
+    for (const auto& [name, node] : nodes)
+      if (const Result<> done = is_ready(node) ? Result<>() : evict_from(name); !done && outcome)
+        outcome = std::unexpected(done.error().within(fmt::format("node {} is not ready, and keeps some pods", name)));
+    return outcome;
+  }
+
+ private:
+  using Volumes = std::set<std::string>;
+
+  /// Empty if the pod has no volume of Corral's, or has other storage too.
+  Result<Volumes> volumes_of(const NodePod& pod) const {
+    Volumes found;
+    for (const nlohmann::json& entry : pod.volumes) {
+      const auto has_kind = [&entry](const char* kind) { return entry.contains(kind); };
+      if (std::ranges::any_of(kLocalVolumeKinds, has_kind) || value_at(entry, "/csi/readOnly") == true) continue;
+      const std::string claim_name = has_kind("ephemeral") ? pod.name + "-" + text_at(entry, "/name")
+                                                           : text_at(entry, "/persistentVolumeClaim/claimName");
+      if (claim_name.empty()) return Volumes();
+      TRY(const nlohmann::json claim,
+          monitor_.api.get(fmt::format("/api/v1/namespaces/{}/persistentvolumeclaims/{}", pod.name_space, claim_name)));
+      const std::string bound_to = text_at(claim, "/spec/volumeName");
+      if (bound_to.empty()) return fail(EAGAIN, "the claim {} is not bound", claim_name);
+      TRY(const nlohmann::json persistent_volume, monitor_.api.get("/api/v1/persistentvolumes/" + bound_to));
+      const std::string volume = volume_of(persistent_volume);
+      if (volume.empty()) return Volumes();
+      found.insert(volume);
+    }
+    return found;
+  }
+
+  /// One pod's error does not keep the others.
+  Result<> evict_from(const std::string& node) {
+    TRY(std::vector<NodePod> pods, pods_on(monitor_.api, node));
+    Result<> outcome;
+    const auto holds = [&outcome](const auto& result) {
+      if (!result && outcome) outcome = std::unexpected(result.error());
+      return result.has_value();
+    };
+    std::map<std::string, Volumes>& known = known_[node];
+    std::map<std::string, bool> is_fenced;
+    const auto has_fenced = [&](const std::string& volume) {
+      if (!is_fenced.contains(volume))
+        is_fenced[volume] = holds(monitor_.ask_driver({.command = "evictable", .volume = volume, .node = node}));
+      return is_fenced[volume];
+    };
+    std::erase_if(pods, [&](const NodePod& pod) {
+      if (!pod.is_replaceable) return true;
+      if (!known.contains(pod.uid)) {
+        const Result<Volumes> volumes = volumes_of(pod);
+        if (!holds(volumes)) return true;
+        known[pod.uid] = *volumes;
+      }
+      return known[pod.uid].empty() || !std::ranges::all_of(known[pod.uid], has_fenced);
+    });
+    if (pods.empty()) return outcome;
+    TRY(const nlohmann::json current, monitor_.api.get("/api/v1/nodes/" + node));
+    if (is_ready(current)) return outcome;
+
+    std::map<std::string, std::vector<std::string>> records;
+    for (const NodePod& pod : pods)
+      for (const std::string& volume : known[pod.uid])
+        records[volume].push_back(pod.uid);
+    for (const auto& [volume, uids] : records)
+      is_fenced[volume] =
+          holds(monitor_.ask_driver({.command = "evict", .volume = volume, .node = node, .pods = uids}));
+    for (const NodePod& pod : pods)
+      if (std::ranges::all_of(known[pod.uid], has_fenced)) holds(delete_by_force(pod, node));
+    return outcome;
+  }
+
+  Result<> delete_by_force(const NodePod& pod, const std::string& node) const {
+    TRY_VOID(monitor_.api.remove(pod.path(), {{"gracePeriodSeconds", 0}, {"preconditions", {{"uid", pod.uid}}}}));
+    monitor_.log.info("evicted pod {}/{} from the fenced node {}", pod.name_space, pod.name, node);
+    return monitor_.warn(
+        "corral-evicted-" + pod.uid,
+        {{"apiVersion", "v1"}, {"kind", "Pod"}, {"namespace", pod.name_space}, {"name", pod.name}, {"uid", pod.uid}},
+        "CorralEvicted", fmt::format("Node {} is not ready, and Corral has fenced it, so this pod is replaced.", node));
+  }
+
+  const Monitor& monitor_;
+  std::map<std::string, std::map<std::string, Volumes>> known_;  ///< by node and UID; a pod's volumes never change
+};
+
+/// A node may return between the record of an eviction and the deletion. The pod has then lost its claims for good, and
+/// is deleted in the usual way.
+Result<> finish_evictions(const Monitor& monitor) {
+  TRY(const Mirror::Objects nodes, monitor.nodes.objects());
+  Result<> outcome;
+  for (const std::string& volume : monitor.volumes) {
+    for (const auto& [name, node] : nodes) {
+      const Result<MonitorReply> evicted = monitor.ask_driver({.command = "evicted", .volume = volume, .node = name});
+      if (!evicted) {
+        outcome = std::unexpected(evicted.error());
+        break;
+      }
+      if (evicted->pods.empty()) continue;
+      TRY(const std::vector<NodePod> pods, pods_on(monitor.api, name));
+      for (const NodePod& pod : pods)
+        if (!pod.is_terminating && std::ranges::contains(evicted->pods, pod.uid))
+          TRY_VOID(monitor.api.remove(pod.path(), {{"preconditions", {{"uid", pod.uid}}}}));
+    }
+  }
+  return outcome;
+}
+
+}  // namespace
+
+void start_failover(const Monitor& monitor) {
+  using std::chrono::seconds;
+  start_job(monitor.log, Repeat::always, seconds(1),
+            std::bind_front(&Failover::evict_from_dead_nodes, std::make_shared<Failover>(monitor)));
+  start_job(monitor.log, Repeat::always, seconds(30), [&monitor] { return finish_evictions(monitor); });
+}
+
+}  // namespace corral::csi

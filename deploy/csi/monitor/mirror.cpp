@@ -1,0 +1,46 @@
+#include "deploy/csi/monitor/mirror.h"
+
+#include "deploy/csi/jobs.h"
+
+namespace corral::csi {
+
+Mirror::Mirror(const KubeApi& api, std::string collection, std::vector<std::string> fields, const Logger& log)
+    : api_(api), collection_(std::move(collection)), fields_(std::move(fields)) {
+  fields_.insert(fields_.end(), {"/metadata/name", "/metadata/uid"});
+  start_job(log, Repeat::always, std::chrono::seconds(1), [this] {
+    Result<> followed = follow();
+    const std::lock_guard lock(mutex_);
+    is_current_ = followed.has_value();
+    return followed;
+  });
+}
+
+void Mirror::note(Objects& objects, const nlohmann::json& object, bool exists) const {
+  const std::string name = text_at(object, "/metadata/name");
+  objects.erase(name);
+  if (!exists) return;
+  for (const std::string& field : fields_)
+    objects[name][nlohmann::json::json_pointer(field)] = value_at(object, field.c_str());
+}
+
+Result<> Mirror::follow() {
+  Objects listed;
+  TRY(const std::string version, api_.list(collection_, std::bind_front(&Mirror::note, this, std::ref(listed))));
+  {
+    const std::lock_guard lock(mutex_);
+    objects_ = std::move(listed);
+    is_current_ = true;
+  }
+  return api_.watch(collection_, version, [this](const nlohmann::json& object, bool exists) {
+    const std::lock_guard lock(mutex_);
+    note(objects_, object, exists);
+  });
+}
+
+Result<Mirror::Objects> Mirror::objects() const {
+  const std::lock_guard lock(mutex_);
+  if (!is_current_) return fail(EAGAIN, "waiting for the list of {}", collection_.substr(0, collection_.find('?')));
+  return objects_;
+}
+
+}  // namespace corral::csi
