@@ -78,9 +78,8 @@ Result<Evictions::Pods> Evictions::pods_of(const std::string& node) const {
 
 Result<> Evictions::set_enabled(bool is_enabled) const {
   TRY(const FileDescriptor directory, make_directory_of(volume_->node()));
-  if (is_enabled)
-    TRY_VOID(create_empty(directory, kEnabledFile));
-  else if (unlinkat(directory.get(), kEnabledFile, 0) != 0 && errno != ENOENT)
+  if (is_enabled) TRY_VOID(create_empty(directory, kEnabledFile));
+  if (!is_enabled && unlinkat(directory.get(), kEnabledFile, 0) != 0 && errno != ENOENT)
     return fail_errno("removing {}/{}", evictions_of(volume_->node()), kEnabledFile);
   return sync_file(directory);
 }

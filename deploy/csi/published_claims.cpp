@@ -55,9 +55,8 @@ bool PublishedClaims::any_revoked() const {
 }
 
 Result<> PublishedClaims::set_evictable(bool is_evictable) {
-  if (is_evictable)
-    TRY_VOID(replace_file(directory_, kEvictableFile, "", 0600));
-  else if (unlinkat(directory_.get(), kEvictableFile, 0) != 0)
+  if (is_evictable) TRY_VOID(replace_file(directory_, kEvictableFile, "", 0600));
+  if (!is_evictable && unlinkat(directory_.get(), kEvictableFile, 0) != 0)
     return fail_errno("removing the host's file {}", kEvictableFile);
   is_evictable_ = is_evictable;
   return {};

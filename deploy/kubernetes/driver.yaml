@@ -5,4 +5,5 @@ metadata:
 spec:
   attachRequired: false
   fsGroupPolicy: File
+  storageCapacity: true
   volumeLifecycleModes: [Persistent]

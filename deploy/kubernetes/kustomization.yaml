@@ -8,8 +8,9 @@ resources:
   - rbac.yaml
   - node.yaml
   - controller.yaml
+  - monitor.yaml
   - storageclass.yaml
-# For VolumeSnapshots, write [snapshots] here.
+# Add snapshots for VolumeSnapshots, and failover to replace the pods of a fenced node.
 components: []
 configMapGenerator:
   - name: corral-csi-volumes

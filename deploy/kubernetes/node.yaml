@@ -34,6 +34,7 @@ spec:
             - --volumes=/etc/corral-csi/volumes.json
             - --host-pid=1
             - --health-port=9847
+            - --report-address=$(NODE_ADDRESS)
             - --kubelet-directory=/var/lib/kubelet
             - --state-directory=/var/lib/corral-csi
             - --upgrade-mounts
@@ -42,12 +43,23 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            - name: NODE_ADDRESS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            # kubectl exec runs among the host's files, where the driver has put the tools.
+            - name: PATH
+              value: /var/lib/corral-csi/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+          ports:
+            - name: http
+              containerPort: 9847
           # The pod is not ready while its node cannot use a volume. A restart would not help, so nothing probes liveness.
           readinessProbe:
             httpGet:
               host: 127.0.0.1
               port: 9847
-            periodSeconds: 5
+            periodSeconds: 2
+            failureThreshold: 2
             timeoutSeconds: 3
           securityContext:
             privileged: true

@@ -30,7 +30,7 @@ install(PROGRAMS ${CMAKE_SOURCE_DIR}/tools/package/ocf/Filesystem DESTINATION li
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/ocf/disks-first.conf
   DESTINATION lib/systemd/system/resource-agents-deps.target.d RENAME corral.conf)
 install(FILES ${CMAKE_SOURCE_DIR}/tools/package/needrestart.conf DESTINATION /etc/needrestart/conf.d RENAME corral.conf)
-install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral.cil ${CMAKE_SOURCE_DIR}/tools/package/corral-alerts.yml
+install(FILES ${CMAKE_SOURCE_DIR}/tools/package/corral.cil ${CMAKE_SOURCE_DIR}/deploy/helm/corral-csi/corral-alerts.yml
   DESTINATION share/corral)
 # bash-completion looks for a file by the name of the program.
 foreach(program corral mkfs.corral fsck.corral mount.corral)

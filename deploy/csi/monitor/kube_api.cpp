@@ -145,7 +145,7 @@ Result<std::string> KubeApi::send(const Request& request) const {
   parser.body_limit(kMostReplyBytes);
   std::string& body = parser.get().body();
   const auto has_succeeded = [&] {
-    return to_status_class(parser.get().result_int()) == http::status_class::successful;
+    return http::to_status_class(parser.get().result_int()) == http::status_class::successful;
   };
   try {
     asio::ssl::context tls(asio::ssl::context::tls_client);

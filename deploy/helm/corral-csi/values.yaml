@@ -20,6 +20,18 @@ storageClasses:
 # Adds the snapshotter and the VolumeSnapshotClass corral. The cluster needs the CRDs and the snapshot controller first.
 snapshots: false
 
+# Replaces the pods of a node that is both NotReady and fenced. Each fence or crash then restarts all of the node's
+# containers that use the volume.
+evictFencedPods: false
+
+# The drivers serve the mounts' metrics on the nodes' addresses, without authentication. The PodMonitor and the alert
+# rules need the Prometheus Operator, whose Prometheus may select them by these labels.
+metrics:
+  enabled: false
+  podMonitor: true
+  rules: true
+  labels: {}
+
 # The nodes that see the disks. The driver and the sidecars run only there.
 nodeSelector:
   kubernetes.io/os: linux
@@ -35,7 +47,7 @@ updateStrategy:
   type: RollingUpdate
   rollingUpdate: {maxUnavailable: 51%}
 
-# The sidecars' pods. The resources are those of each container.
+# The pods of the sidecars, and those of the monitor. The resources are those of each container.
 controllerReplicas: 2
 controllerTolerations: []
 controllerAnnotations: {}
@@ -46,7 +58,7 @@ controllerResources:
 kubeletDirectory: /var/lib/kubelet
 stateDirectory: /var/lib/corral-csi
 
-# A free port on each host's 127.0.0.1, for the readiness probe.
+# A free port on each host, for the readiness probe, the monitor and the metrics.
 healthPort: 9847
 
 # A new driver switches the running mounts to its own mount.corral.

@@ -11,7 +11,7 @@
 {{- toJson $all }}
 {{- end }}
 
-{{/* What all sidecar containers have in common. */}}
+{{/* What the sidecars and the monitor have in common. It ends in their list of mounts. */}}
 {{- define "corral-csi.sidecar" -}}
 securityContext:
   allowPrivilegeEscalation: false

@@ -38,8 +38,15 @@ spec:
             - --volumes=/etc/corral-csi/volumes.json
             - --host-pid=1
             - --health-port={{ int (default 9847 .Values.healthPort) }}
+            - --report-address=$(NODE_ADDRESS)
             - {{ print "--kubelet-directory=" .Values.kubeletDirectory | quote }}
             - {{ print "--state-directory=" .Values.stateDirectory | quote }}
+            {{- if .Values.evictFencedPods }}
+            - --evictable
+            {{- end }}
+            {{- if (.Values.metrics).enabled }}
+            - --metrics
+            {{- end }}
             {{- if .Values.upgradeMounts }}
             - --upgrade-mounts
             {{- end }}
@@ -48,12 +55,23 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: spec.nodeName
+            - name: NODE_ADDRESS
+              valueFrom:
+                fieldRef:
+                  fieldPath: status.podIP
+            # kubectl exec runs among the host's files, where the driver has put the tools.
+            - name: PATH
+              value: {{ print .Values.stateDirectory "/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin" | quote }}
+          ports:
+            - name: http
+              containerPort: {{ int (default 9847 .Values.healthPort) }}
           # The pod is not ready while its node cannot use a volume. A restart would not help, so nothing probes liveness.
           readinessProbe:
             httpGet:
               host: 127.0.0.1
               port: {{ int (default 9847 .Values.healthPort) }}
-            periodSeconds: 5
+            periodSeconds: 2
+            failureThreshold: 2
             timeoutSeconds: 3
           securityContext:
             privileged: true

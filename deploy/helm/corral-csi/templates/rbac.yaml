@@ -1,4 +1,4 @@
-# Only the sidecars use the API. The privileged driver has no token.
+# The sidecars and the monitor use the API. The privileged driver has no token.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
