@@ -52,11 +52,12 @@ class Driver:
         self.volumes: dict = {name: {**fields, "options": f"nodev,addr=127.0.0.1,port={free_port()}"}
                               for name, fields in volumes.items()}
         self.programs = pathlib.Path(tool("corral-csi")).parent
+        self.options: list[str] = []  # for each start
 
     def command(self, *options):
         (self.directory / "volumes.json").write_text(json.dumps(self.volumes))
         return [str(self.programs / "corral-csi"), f"--node={self.name}", f"--volumes={self.directory}/volumes.json",
-                f"--kubelet-directory={self.kubelet}", f"--state-directory={self.state}", *options]
+                f"--kubelet-directory={self.kubelet}", f"--state-directory={self.state}", *self.options, *options]
 
     def start(self, *options, prefix=()):
         with open(self.log, "wb") as log:

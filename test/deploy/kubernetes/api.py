@@ -20,7 +20,9 @@ class Api:
         self.local = threading.local()
 
     def send(self, connection, method, path, body=None):
-        kind = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        # A custom resource has no strategy.
+        patch = "merge-patch" if "snapshot.storage" in path else "strategic-merge-patch"
+        kind = f"application/{patch}+json" if method == "PATCH" else "application/json"
         connection.request(method, path, None if body is None else json.dumps(body),
                            {"Authorization": f"Bearer {self.token}", "Content-Type": kind})
         reply = connection.getresponse()

@@ -36,9 +36,14 @@ def python_files():
     return paths | {word for word in linked if word.startswith("/") and not word.endswith(":")}
 
 
+def upstream(program):
+    directory = os.environ.get("CORRAL_SIDECARS")
+    return pathlib.Path(directory, program) if directory and pathlib.Path(directory, program).exists() else None
+
+
 def sidecar(name, role):
-    if upstream := os.environ.get("CORRAL_SIDECARS"):
-        return image_of(name, {"sidecar": pathlib.Path(upstream, f"csi-{role}").read_bytes()}, ["/sidecar"])
+    if program := upstream(f"csi-{role}"):
+        return image_of(name, {"sidecar": program.read_bytes()}, ["/sidecar"])
     # The image has no ld.so.cache, through which a library of a newer GCC is found.
     files = {path[1:] if path.startswith(("/usr/", "/lib")) else f"usr/lib/{os.path.basename(path)}":
              pathlib.Path(path).read_bytes() for path in python_files()}

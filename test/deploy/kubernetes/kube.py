@@ -68,9 +68,9 @@ class Kubernetes:
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "admin"}}]}))
         self.api = Api(SERVICE, self.directory / "certificate", token)
 
-    def serve(self, program, options):
+    def serve(self, program, options, path=None):
         with open(self.directory / f"{program}.log", "wb") as log:
-            self.servers.append(subprocess.Popen(["setpriv", "--pdeathsig", "KILL", program, *options.split()],
+            self.servers.append(subprocess.Popen(["setpriv", "--pdeathsig", "KILL", path or program, *options.split()],
                                                  cwd=self.directory, stdout=log, stderr=log))
 
     def start(self):
@@ -91,7 +91,7 @@ class Kubernetes:
         # Binding a claim takes five writes, so the default of 20 a second would allow only 240 claims in a minute.
         self.serve("kube-controller-manager", f"""
             {common} --service-account-private-key-file key --root-ca-file certificate --flex-volume-plugin-dir flex
-            --node-monitor-grace-period 30s --kube-api-qps 200 --kube-api-burst 400""")
+            --kube-api-qps 200 --kube-api-burst 400""")
 
     def stop(self):
         for node in self.nodes:

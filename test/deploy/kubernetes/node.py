@@ -70,7 +70,7 @@ def configure(own, number):
         "cgroupDriver": "cgroupfs", "cgroupsPerQOS": False, "enforceNodeAllocatable": [], "failSwapOn": False,
         "makeIPTablesUtilChains": False, "oomScoreAdj": 0, "resolvConf": "", "volumePluginDir": f"{own}/flex",
         "imageGCHighThresholdPercent": 100, "evictionHard": {"memory.available": "1Mi"},
-        "volumeStatsAggPeriod": "5s", "nodeLeaseDurationSeconds": 20, "featureGates": {"CSIVolumeHealth": True},
+        "volumeStatsAggPeriod": "5s", "featureGates": {"CSIVolumeHealth": True},
         "authentication": {"anonymous": {"enabled": True}, "webhook": {"enabled": False}},
         "authorization": {"mode": "AlwaysAllow"},
         "containerRuntimeEndpoint": "unix:///run/containerd/containerd.sock"}))

@@ -16,6 +16,7 @@ import urllib.parse
 import yaml  # type: ignore
 
 import images
+import snapshot_controller
 import support
 from iscsi import TARGET, Target
 from kube import BRIDGE, Kubernetes
@@ -47,6 +48,15 @@ def documented_objects(kind="Deployment"):
     page = (TREE / "docs/integrations/kubernetes.md").read_text()
     [example] = [text for text in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL) if f"kind: {kind}\n" in text]
     return example
+
+
+def documented_steps(heading):
+    """The objects and the commands of a section of the manual, in their order, as shell commands."""
+    page = (TREE / "docs/integrations/kubernetes.md").read_text()
+    section = re.split(r"\n##+ ", page.partition(f"# {heading}\n")[2])[0]
+    steps = re.findall(r"```yaml\n(.*?)```|\n\n((?:    [^\n]*\n)+)", section, re.DOTALL)
+    assert steps, heading
+    return [commands or f"kubectl apply -f - <<'END'\n{objects}END" for objects, commands in steps]
 
 
 def claim(name, size, **spec):
@@ -97,7 +107,8 @@ class Story(unittest.TestCase):
                 "newer": images.newer_driver("localhost/corral-csi:newer", os.environ["CORRAL_IMAGE"]),
                 "driver": pathlib.Path(os.environ["CORRAL_IMAGE"]).read_bytes()}
         controller = yaml.safe_load((TREE / "deploy/kubernetes/controller.yaml").read_text())
-        for container in controller["spec"]["template"]["spec"]["containers"]:
+        [snapshotter] = yaml.safe_load((TREE / "deploy/kubernetes/snapshots/sidecar.yaml").read_text())
+        for container in (*controller["spec"]["template"]["spec"]["containers"], snapshotter["value"]):
             made[container["name"]] = images.sidecar(container["image"], container["name"])
         (cls.directory / "images").mkdir()
         for name, contents in made.items():
@@ -129,8 +140,29 @@ class Story(unittest.TestCase):
         return done.stdout + done.stderr
 
     def wait_for_driver(self):
-        for workload in ("daemonset/corral-csi-node", "deployment/corral-csi-controller"):
+        for workload in ("daemonset/corral-csi-node", "deployment/corral-csi-controller", "deployment/corral-csi-monitor"):
             self.kube.kubectl("-n", "corral-csi", "rollout", "status", "--timeout=300s", workload)
+
+    def follow(self, steps):
+        return "".join(self.kube.run("sh", "-ec", step, cwd=TREE).stdout for step in steps)
+
+    def change_chart(self, *values):
+        self.kube.run("helm", "upgrade", "corral-csi", CHART, "--namespace", "corral-csi", "--reuse-values",
+                      *(f"--set={value}" for value in values))
+
+    def events(self, reason):
+        """The messages, by the name of their object."""
+        listed = self.kube.api.call("GET", f"/api/v1/events?fieldSelector=reason={reason}")["items"]
+        return {event["involvedObject"]["name"]: event["message"] for event in listed}
+
+    def in_driver(self, node, *command):
+        [pod] = [pod for pod, place in self.pods("app.kubernetes.io/name=corral-csi-node", "corral-csi").items()
+                 if place == node]
+        return self.kube.kubectl("-n", "corral-csi", "exec", pod, "--", *command)
+
+    def capacities(self):
+        listed = self.kube.api.call("GET", "/apis/storage.k8s.io/v1/csistoragecapacities")["items"]
+        return {one["storageClassName"]: int(one["maximumVolumeSize"].replace("k", "000")) for one in listed}
 
     def mount_process(self, node):
         done = node.run(CORRAL, "status", "--json", "--local", MOUNT, check=False)
@@ -158,7 +190,11 @@ class Story(unittest.TestCase):
         self.wait_for_driver()
         wait_until(lambda: self.kube.kubectl("get", "csinodes", "-o", "jsonpath={..drivers[*].name}").split() ==
                    ["corral.csi"] * 3, "the driver registers with each kubelet")
-        self.assertEqual([self.mount_process(node) for node in self.kube.nodes], [None] * 3)
+        wait_until(lambda: self.capacities().get("corral", 0) > 1 << 30, "the monitor publishes the capacity")
+        monitors = self.pods("app.kubernetes.io/name=corral-csi-monitor", "corral-csi").values()
+        self.assertEqual([self.mount_process(node) for node in self.kube.nodes if node.name not in monitors], [None])
+        self.assertEqual(self.kube.kubectl("auth", "can-i", "delete", "pods", "-A", "--as",
+                                           "system:serviceaccount:corral-csi:corral-csi-monitor", check=False), "no\n")
         for verb, resource in (("get", "secrets"), ("list", "pods"), ("get", "nodes"), ("delete", "pvc")):
             self.assertEqual(self.kube.kubectl("auth", "can-i", verb, resource, "-A", "--as",
                                                "system:serviceaccount:corral-csi:corral-csi-controller", check=False),
@@ -368,14 +404,31 @@ class Story(unittest.TestCase):
                                    "jsonpath={.spec.holderIdentity}")
         place = self.pods("app.kubernetes.io/name=corral-csi-controller", "corral-csi")[holder]
         [node] = [node for node in self.kube.nodes if node.name == place]
+        self.start_pod("stranded", place, "once", SYNCING_WRITER)
         rule = ("to", BRIDGE, "ipproto", "tcp", "dport", str(urllib.parse.urlsplit(self.url).port), "prohibit")
         node.run("ip", "rule", "add", *rule)
         self.kube.kubectl("-n", "corral-csi", "wait", "--for=condition=Ready=false", "--timeout=120s", "pods", "-l",
                           "app.kubernetes.io/name=corral-csi-node", f"--field-selector=spec.nodeName={place}")
         self.apply(claim("elsewhere", "8Mi"))
         self.kube.kubectl("wait", "--for=jsonpath={.status.phase}=Bound", "--timeout=240s", "pvc/elsewhere")
+        self.assertIn(place, self.follow(documented_steps("A node without its disk")))
+        self.assertIn("CorralVolumeUnreachable", self.kube.kubectl("describe", "node", place))
+        # The node gets no pod with a claim, old or new, and still gets the others.
+        there = {"nodeSelector": {"kubernetes.io/hostname": place}}
+        specs = {"kept-off": pod_spec("elsewhere", **there), "static": pod_spec("www", **there),
+                 "plain": {**pod_spec("none", **there), "volumes": [{"name": "data", "emptyDir": {}}]}}
+        self.apply(*({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+                     for name, spec in specs.items()))
+        self.kube.kubectl("wait", "--for=condition=Ready", "--timeout=240s", "pod/plain")
+        wait_until(lambda: {"kept-off", "static"} <= set(self.events("FailedScheduling")), "the scheduler refuses")
+        self.assertEqual(self.kube.kubectl("get", "pod/kept-off", "pod/static", "-o", "jsonpath={..nodeName}"), "")
+        self.kube.kubectl("drain", place, "--force", "--ignore-daemonsets", "--delete-emptydir-data", "--timeout=60s")
+        self.kube.kubectl("uncordon", place)
         node.run("ip", "rule", "del", *rule)
         self.wait_for_driver()
+        self.kube.kubectl("wait", "--for=condition=Ready", "--timeout=240s", "pod/kept-off", "pod/static")
+        wait_until(lambda: not self.events("CorralVolumeUnreachable"), "the warning is withdrawn")
+        self.kube.kubectl("delete", "pod/kept-off", "pod/static", "pod/stranded", "--ignore-not-found")
 
     def test_18_helm_installs_the_same(self):
         def objects(text):
@@ -383,7 +436,8 @@ class Story(unittest.TestCase):
             text = re.sub(r"corral-csi-volumes-\w+", "corral-csi-volumes", text)
             found = {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(text) if item}
             found.pop(("Namespace", "corral-csi"), None)
-            found["DaemonSet", "corral-csi-node"]["spec"]["template"]["metadata"].pop("annotations", None)
+            for workload in (("DaemonSet", "corral-csi-node"), ("Deployment", "corral-csi-monitor")):
+                found[workload]["spec"]["template"]["metadata"].pop("annotations", None)
             data = found["ConfigMap", "corral-csi-volumes"]["data"]
             data["volumes.json"] = json.loads(data["volumes.json"])
             return found
@@ -392,6 +446,12 @@ class Story(unittest.TestCase):
                    "--set", f"volumes.shared.device={self.url}", "--set", "volumes.shared.formatOn=node1"]
         self.assertEqual(objects(self.kube.run("helm", "template", *options).stdout),
                          objects(self.kube.kubectl("kustomize", self.directory / "deploy")))
+        extended = shutil.copytree(self.directory / "deploy", self.directory / "extended") / "kustomization.yaml"
+        extended.write_text(extended.read_text().replace("components: []", "components: [snapshots, failover]"))
+        by_helm, by_kustomize = (objects(text) for text in (
+            self.kube.run("helm", "template", *options, "--set=snapshots=true,evictFencedPods=true").stdout,
+            self.kube.kubectl("kustomize", extended.parent)))
+        self.assertEqual(by_helm, by_kustomize)
         for mistake in ("upgradeMount=true", "volumes.shared.format=node1", "storageClasses.corral.reclaimPolicy=Keep"):
             self.assertIn("schema", self.kube.run("helm", "template", *options, "--set", mistake, check=False).stderr)
         options += ["--set", "storageClasses.corral.volumeBindingMode=WaitForFirstConsumer"]
@@ -404,7 +464,105 @@ class Story(unittest.TestCase):
         self.shell("by-helm", "echo works > /data/file")
         self.kube.kubectl("delete", "pod/by-helm")
 
-    def test_19_the_volume_is_consistent(self):
+    def test_19_a_claim_beyond_the_limit_stays_pending(self):
+        self.change_chart("storageClasses.strict.volume=shared", "storageClasses.strict.overcommit=0.5")
+        wait_until(lambda: 512 * MIB < self.capacities().get("strict", 0) < 1024 * MIB, "the class has a capacity")
+        self.apply(claim("fits", "512Mi", storageClassName="strict"))
+        self.kube.kubectl("wait", "--for=jsonpath={.status.phase}=Bound", "--timeout=240s", "pvc/fits")
+        self.apply(claim("beyond", "512Mi", storageClassName="strict"))
+        wait_until(lambda: "overcommit" in self.events("ProvisioningFailed").get("beyond", ""), "the event says why")
+        wait_until(lambda: self.capacities()["strict"] < 512 * MIB, "the capacity shrinks")
+        self.kube.kubectl("delete", "pvc/fits", "pvc/beyond", "storageclass/strict")
+        wait_until(lambda: "strict" not in self.capacities(), "the capacity goes with its class")
+
+    def test_20_the_backup_of_the_manual(self):
+        snapshot_controller.install(self.kube)
+        self.kube.kubectl("apply", "-f", "-", input=documented_objects())
+        self.kube.kubectl("rollout", "status", "--timeout=300s", "deployment/my-app")
+        writer = min(self.pods("app=my-app"))
+        self.shell(writer, "echo monday > /data/day")
+        *backup, restore, delete = documented_steps("Backup")
+        self.follow(backup)
+        self.shell(writer, "echo tuesday > /data/day")
+        self.kube.kubectl("delete", "-f", "-", input=documented_objects())
+        self.follow([restore])
+        self.start_pod("restored", "node2", "my-data-restored")
+        self.assertEqual(self.shell("restored", "cat /data/day"), "monday\n")
+        self.follow([delete])
+        wait_until(lambda: not self.kube.nodes[1].run("ls", f"{MOUNT}/kubernetes/snapshots").stdout, "the copy is gone")
+        self.kube.kubectl("delete", "pod/restored", "pvc/my-data-restored")
+
+    def test_21_metrics_and_a_change_that_needs_a_new_mount(self):
+        self.apply(*(snapshot_controller.definition("monitoring.coreos.com", kind, f"{kind.lower()}s", "Namespaced")
+                     for kind in ("PodMonitor", "PrometheusRule")))
+        self.kube.kubectl("wait", "--for=condition=Established", "crd", "--all")
+        self.change_chart("metrics.enabled=true", "volumes.shared.options=noatime")
+        self.wait_for_driver()
+        monitor, rules = (json.loads(self.kube.kubectl("-n", "corral-csi", "get", kind, "corral-csi", "-o", "json"))
+                          for kind in ("podmonitor", "prometheusrule"))
+        self.assertEqual(rules["spec"], yaml.safe_load((CHART / "corral-alerts.yml").read_text()))
+        [endpoint] = monitor["spec"]["podMetricsEndpoints"]
+        [(label, value)] = monitor["spec"]["selector"]["matchLabels"].items()
+        [pod] = [pod for pod, place in self.pods(f"{label}={value}", "corral-csi").items() if place == "node2"]
+        port = self.kube.kubectl("-n", "corral-csi", "get", "pod", pod, "-o",
+                                 f"jsonpath={{..ports[?(@.name=='{endpoint['port']}')].containerPort}}")
+        self.assertIn("corral_serving 1", self.kube.kubectl(
+            "get", "--raw", f"/api/v1/namespaces/corral-csi/pods/{pod}:{port}/proxy{endpoint['path']}"))
+
+        wait_until(lambda: "former options" in self.events("CorralRemountNeeded").get("node2", ""), "the warning")
+        self.kube.kubectl("drain", "node2", "--ignore-daemonsets", "--timeout=120s")
+        self.in_driver("node2", "corral", "node", "leave", MOUNT)
+        self.kube.kubectl("uncordon", "node2")
+        self.start_pod("remounted", "node2", "by-helm")
+        self.assertIn("noatime", self.kube.nodes[1].run("findmnt", MOUNT, "-no", "OPTIONS").stdout)
+        wait_until(lambda: "node2" not in self.events("CorralRemountNeeded"), "the warning is withdrawn")
+        self.kube.kubectl("delete", "pod/remounted")
+
+    def test_22_the_failover_of_the_manual(self):
+        def identity(pod):
+            return self.kube.kubectl("get", "pod", pod, "-o", "jsonpath={.metadata.uid} {.spec.nodeName}",
+                                     check=False).split()
+
+        *setup, look = documented_steps("A dead node")
+        self.follow(setup)
+        self.wait_for_driver()
+        uid, place = identity("my-db-0")
+        [victim] = [node for node in self.kube.nodes if node.name == place]
+        # These stay: no controller, a DaemonSet, and no persistent volume.
+        self.start_pod("bare", place, "by-helm")
+        there = {"nodeSelector": {"kubernetes.io/hostname": place}}
+        for kind, spec in (("DaemonSet", pod_spec("by-helm", **there)),
+                           ("ReplicaSet", {**pod_spec("none", **there), "volumes": [{"name": "data", "emptyDir": {}}]})):
+            labels = {"app": "stays", "kind": kind}
+            self.apply({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "stays"}, "spec": {
+                "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}}})
+        wait_until(lambda: len(self.pods("app=stays")) == 2, "the bystanders run")
+        bystanders = {pod: identity(pod) for pod in ("bare", *self.pods("app=stays"))}
+        self.shell("my-db-0", "echo committed | dd of=/data/row conv=fsync")
+
+        died = time.monotonic()
+        victim.power_off()
+        wait_until(lambda: identity("my-db-0")[1:] not in ([], [place]), "the pod is replaced")
+        replaced = time.monotonic() - died
+        self.kube.kubectl("wait", "--for=condition=Ready", "--timeout=240s", "pod/my-db-0")
+        print(f"replaced after {replaced:.0f} s, running after {time.monotonic() - died:.0f} s", file=sys.stderr)
+        self.assertLess(replaced, 60)
+        self.assertEqual(self.shell("my-db-0", "cat /data/row"), "committed\n")
+        self.assertIn("my-db-0", self.follow([look]))
+        self.assertEqual({pod: identity(pod) for pod in bystanders}, bystanders)
+        self.assertIn(uid, self.in_driver(identity("my-db-0")[1], "ls", f"{MOUNT}/kubernetes/evictions/{place}"))
+
+        # The dead node does not stall a rollout.
+        old = set(self.pods("app.kubernetes.io/name=corral-csi-node", "corral-csi"))
+        self.change_chart("annotations.round=two")
+        wait_until(lambda: len(set(self.pods("app.kubernetes.io/name=corral-csi-node", "corral-csi")) - old) == 2,
+                   "both living nodes get a new driver")
+        victim.boot()
+        self.kube.kubectl("wait", "--for=condition=Ready", "--timeout=240s", f"node/{place}")
+        self.kube.kubectl("delete", "statefulset/my-db", "daemonset/stays", "replicaset/stays", "pod/bare",
+                          "--cascade=foreground")
+
+    def test_23_the_volume_is_consistent(self):
         self.kube.run("helm", "uninstall", "corral-csi", "--namespace", "corral-csi", "--wait")
         for node in self.kube.nodes:
             if self.mount_process(node):

@@ -1,11 +1,11 @@
-"""Stands in for csi-provisioner 6.3 and csi-resizer 2.2, which are published only as container images.
+"""Stands in for csi-provisioner 6.3, csi-resizer 2.2 and csi-snapshotter 8.7, which are published only as container images.
 
-    sidecar.py provisioner|resizer OPTION...
+    sidecar.py provisioner|resizer|snapshotter OPTION...
 
 It runs in the shipped pod under the shipped service account. It makes the CSI and API calls that the upstream programs
 make for this driver: see Provision() and Delete() in external-provisioner's pkg/controller/controller.go, its
-clone_controller.go, and expandAndRecover() in external-resizer's pkg/controller. It has no rate limits, and no
-topology, snapshots or secrets."""
+clone_controller.go, expandAndRecover() in external-resizer's pkg/controller, and syncContent() in external-snapshotter's
+pkg/sidecar-controller. It has no rate limits, and no topology or secrets."""
 
 import argparse
 import concurrent.futures
@@ -24,6 +24,8 @@ from csi_client import Client
 ACCOUNT = pathlib.Path("/var/run/secrets/kubernetes.io/serviceaccount")
 VOLUMES, CLAIMS = "/api/v1/persistentvolumes", "/api/v1/persistentvolumeclaims"
 CLASSES = "/apis/storage.k8s.io/v1/storageclasses"
+SNAPSHOTS = "/apis/snapshot.storage.k8s.io/v1"
+CONTENTS = f"{SNAPSHOTS}/volumesnapshotcontents"
 DELETION = "external-provisioner.volume.kubernetes.io/finalizer"
 CLONING = "provisioner.storage.kubernetes.io/cloning-protection"
 MODES = {"ReadWriteMany": "MULTI_NODE_MULTI_WRITER", "ReadOnlyMany": "MULTI_NODE_READER_ONLY",
@@ -72,7 +74,7 @@ class Sidecar:
         self.name = self.driver.GetPluginInfo().name
         self.driver.GetPluginCapabilities()
         self.driver.ControllerGetCapabilities()
-        self.objects: dict = {path: {} for path in (VOLUMES, CLAIMS, CLASSES)}
+        self.objects: dict = {path: {} for path in (VOLUMES, CLAIMS, CLASSES, CONTENTS)}
         self.workers = concurrent.futures.ThreadPoolExecutor(100)
         self.lock = threading.Lock()
         self.running: dict = {}  # whether the job must run again
@@ -135,15 +137,21 @@ class Sidecar:
                     return
                 self.running[task] = False
 
-    def event(self, claim, reason):
+    def event(self, claim, reason, message=""):
         namespace, name = key_of(claim)
         self.api.call("POST", f"/api/v1/namespaces/{namespace}/events", {
-            "metadata": {"generateName": f"{name}."}, "type": "Normal", "reason": reason,
+            "metadata": {"generateName": f"{name}."}, "type": "Normal", "reason": reason, "message": message,
             "involvedObject": {"kind": "PersistentVolumeClaim", "namespace": namespace, "name": name}})
 
     def content_source(self, claim):
         if "dataSource" not in claim["spec"]:
             return None
+        if claim["spec"]["dataSource"]["kind"] == "VolumeSnapshot":
+            name = claim["spec"]["dataSource"]["name"]
+            status = self.api.call("GET", f"{SNAPSHOTS}/namespaces/{key_of(claim)[0]}/volumesnapshots/{name}")["status"]
+            assert status["readyToUse"], "the snapshot is not ready"
+            content = self.api.call("GET", f"{CONTENTS}/{status['boundVolumeSnapshotContentName']}")
+            return {"snapshot": {"snapshot_id": content["status"]["snapshotHandle"]}}
         source = self.objects[CLAIMS][key_of(claim)[0], claim["spec"]["dataSource"]["name"]]
         volume = self.api.call("GET", f"{VOLUMES}/{source['spec']['volumeName']}")
         if CLONING not in (finalizers := source["metadata"].get("finalizers", [])):
@@ -172,9 +180,13 @@ class Sidecar:
         size = bytes_of(spec["resources"]["requests"]["storage"])
         self.event(claim, "Provisioning")
         names = {f"csi.storage.k8s.io/pvc/{key}": metadata[key] for key in ("name", "namespace") if self.sends_names}
-        created = self.driver.CreateVolume(
-            name=name, parameters=kind["parameters"] | names, capacity_range={"required_bytes": size},
-            volume_capabilities=capabilities(spec["accessModes"], options), volume_content_source=source).volume
+        try:
+            created = self.driver.CreateVolume(
+                name=name, parameters=kind["parameters"] | names, capacity_range={"required_bytes": size},
+                volume_capabilities=capabilities(spec["accessModes"], options), volume_content_source=source).volume
+        except Exception as error:
+            self.event(claim, "ProvisioningFailed", str(error))
+            raise
         assert created.capacity_bytes >= size and created.HasField("content_source") == bool(source), created
         self.api.call("POST", VOLUMES, {
             "metadata": {"name": name, "annotations": {"pv.kubernetes.io/provisioned-by": self.name},
@@ -213,6 +225,18 @@ class Sidecar:
         self.api.call("PATCH", f"{path_of(claim)}/status", {"status": {**capacity, "allocatedResourceStatuses": None}})
         self.event(claim, "VolumeResizeSuccessful")
 
+    def snapshot(self, content):
+        path, status = f"{CONTENTS}/{content['metadata']['name']}", content.get("status", {})
+        if "deletionTimestamp" in content["metadata"]:
+            self.driver.DeleteSnapshot(snapshot_id=status["snapshotHandle"])
+            self.api.call("PATCH", path, {"metadata": {"finalizers": None}})
+        elif not status.get("readyToUse"):
+            taken = self.driver.CreateSnapshot(name=f"snapshot-{content['spec']['volumeSnapshotRef']['uid']}",
+                                               source_volume_id=content["spec"]["source"]["volumeHandle"]).snapshot
+            self.api.call("PATCH", f"{path}/status", {"status": {
+                "snapshotHandle": taken.snapshot_id, "readyToUse": taken.ready_to_use, "restoreSize": taken.size_bytes}})
+            assert taken.ready_to_use, "the copy is still running"
+
 
 def main():
     parser = argparse.ArgumentParser()
@@ -224,6 +248,8 @@ def main():
     jobs: dict = {CLASSES: None, VOLUMES: sidecar.delete, CLAIMS: sidecar.provision}
     if sys.argv[1] == "resizer":
         lease, jobs = f"external-resizer-{lease}", {VOLUMES: None, CLAIMS: sidecar.expand}
+    if sys.argv[1] == "snapshotter":
+        lease, jobs = f"external-snapshotter-leader-{lease}", {CONTENTS: sidecar.snapshot}
     elected = threading.Event()
     in_background(sidecar.lead, lease, elected)
     elected.wait()

@@ -43,14 +43,16 @@ while True:
 """
 
 
-class Ownership(TwoNodes):
+class Fences(TwoNodes):
     """Node two has the claim first, and suffers the faults."""
+
+    target: Target
 
     @classmethod
     def devices(cls):
         """An image file cannot fence a stopped node. Each node has a portal of its own."""
         run("mount", "--make-shared", str(cls.directory))  # as under systemd
-        target = Target(cls.disk)
+        target = cls.target = Target(cls.disk)
         cls.addClassCleanup(target.stop)
         target.administer("--op", "new", "--mode", "portal", "--param", f"portal=127.0.0.2:{target.port}")
         return [f"iscsi://127.0.0.{number}:{target.port}/{TARGET}/1?initiator=iqn.2026-11.corral.test:node-{number}"
@@ -181,6 +183,8 @@ class Ownership(TwoNodes):
         driver.unpublish(self.claim, driver.kubelet / "pods/none")  # returns when the driver has seen the mount
         return target
 
+
+class Ownership(Fences):
     def test_drain(self):
         for mode in ("SINGLE_NODE_MULTI_WRITER", "SINGLE_NODE_SINGLE_WRITER", "SINGLE_NODE_WRITER"):
             old = self.publish(self.two, use=capability(mode))
