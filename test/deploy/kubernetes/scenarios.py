@@ -73,6 +73,10 @@ def pod_spec(name, script="sleep 100000", read_only=False, **spec):
                             "volumeMounts": [{"name": "data", "mountPath": "/data"}]}]}
 
 
+def without_claim(**spec):
+    return {**pod_spec("none", **spec), "volumes": [{"name": "data", "emptyDir": {}}]}
+
+
 class Story(unittest.TestCase):
     directory: pathlib.Path
     kube: Kubernetes
@@ -140,7 +144,8 @@ class Story(unittest.TestCase):
         return done.stdout + done.stderr
 
     def wait_for_driver(self):
-        for workload in ("daemonset/corral-csi-node", "deployment/corral-csi-controller", "deployment/corral-csi-monitor"):
+        for workload in ("daemonset/corral-csi-node", "deployment/corral-csi-controller",
+                         "deployment/corral-csi-monitor"):
             self.kube.kubectl("-n", "corral-csi", "rollout", "status", "--timeout=300s", workload)
 
     def follow(self, steps):
@@ -416,7 +421,7 @@ class Story(unittest.TestCase):
         # The node gets no pod with a claim, old or new, and still gets the others.
         there = {"nodeSelector": {"kubernetes.io/hostname": place}}
         specs = {"kept-off": pod_spec("elsewhere", **there), "static": pod_spec("www", **there),
-                 "plain": {**pod_spec("none", **there), "volumes": [{"name": "data", "emptyDir": {}}]}}
+                 "plain": without_claim(**there)}
         self.apply(*({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
                      for name, spec in specs.items()))
         self.kube.kubectl("wait", "--for=condition=Ready", "--timeout=240s", "pod/plain")
@@ -531,8 +536,7 @@ class Story(unittest.TestCase):
         # These stay: no controller, a DaemonSet, and no persistent volume.
         self.start_pod("bare", place, "by-helm")
         there = {"nodeSelector": {"kubernetes.io/hostname": place}}
-        for kind, spec in (("DaemonSet", pod_spec("by-helm", **there)),
-                           ("ReplicaSet", {**pod_spec("none", **there), "volumes": [{"name": "data", "emptyDir": {}}]})):
+        for kind, spec in (("DaemonSet", pod_spec("by-helm", **there)), ("ReplicaSet", without_claim(**there))):
             labels = {"app": "stays", "kind": kind}
             self.apply({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "stays"}, "spec": {
                 "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}}})

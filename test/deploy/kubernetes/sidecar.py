@@ -1,11 +1,11 @@
-"""Stands in for csi-provisioner 6.3, csi-resizer 2.2 and csi-snapshotter 8.7, which are published only as container images.
+"""Stands in for csi-provisioner 6.3, csi-resizer 2.2 and csi-snapshotter 8.7, which are published only as images.
 
     sidecar.py provisioner|resizer|snapshotter OPTION...
 
 It runs in the shipped pod under the shipped service account. It makes the CSI and API calls that the upstream programs
 make for this driver: see Provision() and Delete() in external-provisioner's pkg/controller/controller.go, its
-clone_controller.go, expandAndRecover() in external-resizer's pkg/controller, and syncContent() in external-snapshotter's
-pkg/sidecar-controller. It has no rate limits, and no topology or secrets."""
+clone_controller.go, expandAndRecover() in external-resizer's pkg/controller, and syncContent() in
+external-snapshotter's pkg/sidecar-controller. It has no rate limits, and no topology or secrets."""
 
 import argparse
 import concurrent.futures
@@ -234,7 +234,8 @@ class Sidecar:
             taken = self.driver.CreateSnapshot(name=f"snapshot-{content['spec']['volumeSnapshotRef']['uid']}",
                                                source_volume_id=content["spec"]["source"]["volumeHandle"]).snapshot
             self.api.call("PATCH", f"{path}/status", {"status": {
-                "snapshotHandle": taken.snapshot_id, "readyToUse": taken.ready_to_use, "restoreSize": taken.size_bytes}})
+                "snapshotHandle": taken.snapshot_id, "readyToUse": taken.ready_to_use,
+                "restoreSize": taken.size_bytes}})
             assert taken.ready_to_use, "the copy is still running"
 
 

@@ -154,8 +154,8 @@ class Failover(Fences):
 
     def test_metrics_and_capacity(self):
         self.assertRegex(self.page("/metrics/shared"), r"(?s)\ncorral_serving 1\n.*# EOF\n$")
-        whole, half = (self.ask("capacity", parameters={"volume": "shared", **limit}) for limit in
-                       ({}, {"overcommit": "0.5"}))
+        whole = self.ask("capacity", parameters={"volume": "shared"})
+        half = self.ask("capacity", parameters={"volume": "shared", "overcommit": "0.5"})
         self.assertLess(half["largest_claim_bytes"], whole["largest_claim_bytes"] / 2)
         self.assertEqual(half["available_bytes"], self.one.controller.GetCapacity(
             parameters={"volume": "shared", "overcommit": "0.5"}).available_capacity)
