@@ -56,7 +56,12 @@ std::array<std::uint64_t, 2> nodes_of(const Request& request) {
 Dispatcher::Dispatcher(RequestContext& context, RequestHandlers& handlers)
     : context_(context),
       handlers_(handlers),
-      running_(context.executor, context.control),
+      running_(context.executor, context.control,
+               [&context](std::uint32_t thread) {
+                 LostWriters& writers = context.losses.writers();
+                 if (const auto caller = writers.empty() ? std::nullopt : identify_process(thread))
+                   writers.jobs().note_killed(*caller);
+               }),
       waiting_(context),
       latencies_(context.executor.clock()),
       serving_(context.filesystem != nullptr),

@@ -103,8 +103,10 @@ bool RunningRequests::Running::look(Time now) {
   if (!signalled_ && now - looked_at_ < kBetweenUnaskedLooks) return true;
   looked_at_ = now;
   killed_ = all_.control_.fate(thread_) == KernelControl::Fate::killed;
-  if (killed_) token_.cancel();
-  return !killed_;
+  if (!killed_) return true;
+  all_.on_killed_(thread_);
+  token_.cancel();
+  return false;
 }
 
 /// A cancelled request may have had its reply already (fail_if_killed()), and then its thread has exited.

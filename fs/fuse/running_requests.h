@@ -17,6 +17,7 @@
 #pragma once
 
 #include <cstdint>
+#include <functional>
 #include <string>
 #include <unordered_map>
 #include <vector>
@@ -34,8 +35,10 @@ bool is_cancellable(const Message& request);
 
 class RunningRequests {
  public:
-  RunningRequests(Executor& executor, const KernelControl& control)
-      : executor_(executor), control_(control), watch_(executor) {}
+  using OnKilled = std::function<void(std::uint32_t thread)>;
+  /// `on_killed` runs while the thread still waits for its reply.
+  RunningRequests(Executor& executor, const KernelControl& control, OnKilled on_killed)
+      : executor_(executor), control_(control), on_killed_(std::move(on_killed)), watch_(executor) {}
   ~RunningRequests() { CHECK_INVARIANT(first_ == nullptr); }
 
   /// One request that a process waits for; its coroutine carries this cancellation token.
@@ -87,6 +90,7 @@ class RunningRequests {
 
   Executor& executor_;
   const KernelControl& control_;
+  OnKilled on_killed_;
   Running* first_ = nullptr;
   std::unordered_map<std::uint64_t, Running*> by_unique_;
   Running* next_to_look_at_ = nullptr;  ///< where watch() continues after it has yielded

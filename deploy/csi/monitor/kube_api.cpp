@@ -9,6 +9,9 @@
 // Boost uses what C++23 and OpenSSL 3 deprecate, and the compiler says so where its templates are used.
 #pragma GCC diagnostic push
 #pragma GCC diagnostic ignored "-Wdeprecated-declarations"
+// GCC misses that endpoint::resize() throws before the resolver copies an address that is too long.
+#pragma GCC diagnostic ignored "-Warray-bounds"
+#pragma GCC diagnostic ignored "-Wstringop-overflow"
 #include <boost/asio/ip/tcp.hpp>
 #include <boost/asio/ssl.hpp>
 #include <boost/beast/core/flat_buffer.hpp>

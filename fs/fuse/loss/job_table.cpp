@@ -60,6 +60,12 @@ JobId JobTable::renew(const ProcessIdentity& caller, std::uint64_t now) {
   return latest->second;
 }
 
+void JobTable::note_killed(const ProcessIdentity& caller) {
+  const auto latest = latest_.find(caller.process);
+  if (latest == latest_.end()) return;
+  if (Job& job = jobs_.at(latest->second); job.describes(caller)) job.members.front().has_failed = true;
+}
+
 const Job* JobTable::find(JobId id) const {
   const auto found = jobs_.find(id);
   return found != jobs_.end() ? &found->second : nullptr;

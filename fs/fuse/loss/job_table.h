@@ -21,6 +21,8 @@ class JobTable {
   JobId add(Job job);
   /// The latest job of this process if that still describes it, and else 0. `now` is in clock ticks since the boot.
   JobId renew(const ProcessIdentity& caller, std::uint64_t now);
+  /// Sets Job::Member::has_failed, if this process has a job.
+  void note_killed(const ProcessIdentity& caller);
   const Job* find(JobId id) const;
   std::size_t size() const { return jobs_.size(); }
   void keep_only(const std::set<JobId>& used);

@@ -165,7 +165,9 @@ class JobSearch {
       const Process* process = find_running(member);
       if (process == nullptr) {
         // The search that killed it has decided about its ancestors, while it could still look at the process.
-        continues = !was_killed(member);
+        const bool has_told_manager = member.has_failed && member.is_background && count + 1 < job.members.size() &&
+                                      manages_others(job.members[count + 1].process);
+        continues = !was_killed(member) && !has_told_manager;
         continue;
       }
       if (count == 0 ? is_vital(*process) : is_bystander(*process)) break;

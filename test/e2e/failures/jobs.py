@@ -97,6 +97,26 @@ class Fence(JobTest):
         assert_logged(f"killed process {ended['cp'][0]} (sleep) of user 0, because process ", self.victim)
         self.finish()
 
+    def test_a_manager_that_has_killed_its_waiting_writer_is_spared(self):
+        self.begin()
+        program = ("import os, signal; signal.pthread_sigmask(0, [signal.SIGUSR1]); os.mkdir('made'); "
+                   "print(os.getpid(), flush=True); signal.sigwait([signal.SIGUSR1]); os.stat('file')")
+        write(self.other.path("file"), OLD)
+        manager, sibling, writer = self.script(f'echo $$; sleep 600 & echo $!; python3 -c "{program}" & wait', 3)
+        os.kill(self.other.pid, signal.SIGSTOP)
+        try:
+            os.kill(writer, signal.SIGUSR1)
+            wait_until(lambda: b"request_wait_answer" in read(f"/proc/{writer}/wchan"), "the stat waits for the glock")
+            os.kill(writer, signal.SIGKILL)
+            wait_until(lambda: not runs(writer), "the writer exits")
+        finally:
+            os.kill(self.other.pid, signal.SIGCONT)
+        ended = self.script(f"mkdir control; {READY}")
+        self.lose()
+        self.check({"control": ended}, {"manager": [manager, sibling]})
+        self.assertFalse(os.path.exists(self.other.path("made")))
+        self.finish()
+
     def test_a_node_that_stays_withdrawn_ends_its_jobs(self):
         self.begin()
         spared = {"reader": self.script(f"exec 7< file; {READY}")}
