@@ -19,7 +19,7 @@ class Capacities {
 
   /// A new class is due at once, because its pods may wait for its capacity.
   Result<> publish_due() {
-    TRY(const Mirror::Objects classes, classes_.objects());
+    const Mirror::Objects classes = classes_.objects();
     std::erase_if(published_, [](const auto& one) { return Clock::now() > one.second + kBetweenCapacities; });
     Result<> outcome;
     for (const auto& [name, storage_class] : classes) {

@@ -57,7 +57,7 @@ class Failover {
   explicit Failover(const Monitor& monitor) : monitor_(monitor) {}
 
   Result<> evict_from_dead_nodes() {
-    TRY(const Mirror::Objects nodes, monitor_.nodes.objects());
+    const Mirror::Objects nodes = monitor_.nodes.objects();
     Result<> outcome;
     std::erase_if(known_, [&](const auto& one) { return !nodes.contains(one.first) || is_ready(nodes.at(one.first)); });
     for (const auto& [name, node] : nodes)
@@ -146,7 +146,7 @@ class Failover {
 /// A node may return between the record of an eviction and the deletion. The pod has then lost its claims for good, and
 /// is deleted in the usual way.
 Result<> finish_evictions(const Monitor& monitor) {
-  TRY(const Mirror::Objects nodes, monitor.nodes.objects());
+  const Mirror::Objects nodes = monitor.nodes.objects();
   Result<> outcome;
   for (const std::string& volume : monitor.volumes) {
     for (const auto& [name, node] : nodes) {

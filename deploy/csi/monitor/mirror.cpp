@@ -31,15 +31,16 @@ Result<> Mirror::follow() {
     objects_ = std::move(listed);
     is_current_ = true;
   }
+  listed_.notify_all();
   return api_.watch(collection_, version, [this](const nlohmann::json& object, bool exists) {
     const std::lock_guard lock(mutex_);
     note(objects_, object, exists);
   });
 }
 
-Result<Mirror::Objects> Mirror::objects() const {
-  const std::lock_guard lock(mutex_);
-  if (!is_current_) return fail(EAGAIN, "waiting for the list of {}", collection_.substr(0, collection_.find('?')));
+Mirror::Objects Mirror::objects() const {
+  std::unique_lock lock(mutex_);
+  listed_.wait(lock, [this] { return is_current_; });
   return objects_;
 }
 

@@ -1,9 +1,9 @@
 /// A copy of a collection of the API, which a thread keeps current until the process exits.
 #pragma once
 
+#include <condition_variable>
 #include <map>
 #include <mutex>
-#include <optional>
 #include <string>
 #include <vector>
 
@@ -19,8 +19,8 @@ class Mirror {
   /// It keeps only the values at these JSON pointers, besides the name and the UID.
   Mirror(const KubeApi& api, std::string collection, std::vector<std::string> fields, const Logger& log);
 
-  /// Fails while the copy may be out of date.
-  Result<Objects> objects() const;
+  /// Waits while the copy may be out of date. The log says why.
+  Objects objects() const;
 
  private:
   Result<> follow();
@@ -30,6 +30,7 @@ class Mirror {
   const std::string collection_;
   std::vector<std::string> fields_;
   mutable std::mutex mutex_;
+  mutable std::condition_variable listed_;
   Objects objects_;
   bool is_current_ = false;
 };

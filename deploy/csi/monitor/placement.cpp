@@ -73,8 +73,8 @@ class Placement {
 
   /// Runs `step` for each node that is Ready, with its driver's pod or null. The scheduler avoids the others anyway.
   Result<> for_each_node(Result<> (Placement::*step)(const Json& node, const Json& driver)) {
-    TRY(const Mirror::Objects nodes, monitor_.nodes.objects());
-    TRY(const Mirror::Objects pods, drivers_.objects());
+    const Mirror::Objects nodes = monitor_.nodes.objects();
+    const Mirror::Objects pods = drivers_.objects();
     std::map<std::string, Json> drivers;
     for (const auto& [name, pod] : pods)
       if (Json& driver = drivers[text_at(pod, "/spec/nodeName")]; !is_ready(driver)) driver = pod;

@@ -103,14 +103,15 @@ class Fence(JobTest):
                    "print(os.getpid(), flush=True); signal.sigwait([signal.SIGUSR1]); os.stat('file')")
         write(self.other.path("file"), OLD)
         manager, sibling, writer = self.script(f'echo $$; sleep 600 & echo $!; python3 -c "{program}" & wait', 3)
-        os.kill(self.other.pid, signal.SIGSTOP)
+        holder = self.other.server()
+        os.kill(holder, signal.SIGSTOP)
         try:
             os.kill(writer, signal.SIGUSR1)
             wait_until(lambda: b"request_wait_answer" in read(f"/proc/{writer}/wchan"), "the stat waits for the glock")
             os.kill(writer, signal.SIGKILL)
             wait_until(lambda: not runs(writer), "the writer exits")
         finally:
-            os.kill(self.other.pid, signal.SIGCONT)
+            os.kill(holder, signal.SIGCONT)
         ended = self.script(f"mkdir control; {READY}")
         self.lose()
         self.check({"control": ended}, {"manager": [manager, sibling]})
