@@ -28,6 +28,7 @@ MIB = 1 << 20
 MOUNT = "/var/lib/corral-csi/volumes/shared"
 CORRAL = "/var/lib/corral-csi/bin/corral"
 CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
+FIND_DRIVER = ("pgrep", "-f", "^/usr/sbin/corral-csi --node")
 # It ends at the first error of a file that it keeps open.
 STEADY_WRITER = "set -e; exec 3>> /data/steady; while :; do echo line >&3; sleep 0.2; done"
 SYNCING_WRITER = """for i in $(seq 100000); do
@@ -258,10 +259,10 @@ class Story(unittest.TestCase):
     def test_08_the_driver_is_killed(self):
         self.start_pod("steady", "node1", "data", STEADY_WRITER)
         node = self.kube.nodes[0]
-        mount, driver = self.mount_process(node), node.run("pgrep", "-x", "corral-csi").stdout.strip()
+        mount, driver = self.mount_process(node), node.run(*FIND_DRIVER).stdout.strip()
         node.run("kill", "-KILL", driver)
         self.assert_undisturbed()
-        wait_until(lambda: node.run("pgrep", "-x", "corral-csi", check=False).stdout.strip() not in ("", driver),
+        wait_until(lambda: node.run(*FIND_DRIVER, check=False).stdout.strip() not in ("", driver),
                    "kubelet restarts the driver")
         self.start_pod("later", "node1", "data")
         self.assertEqual(self.mount_process(node), mount)
