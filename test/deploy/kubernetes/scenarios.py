@@ -442,13 +442,16 @@ class Story(unittest.TestCase):
             text = re.sub(r"corral-csi-volumes-\w+", "corral-csi-volumes", text)
             found = {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(text) if item}
             found.pop(("Namespace", "corral-csi"), None)
+            # Kustomize does not know that this kind has no namespace, and kubectl ignores it.
+            found.get(("VolumeSnapshotClass", "corral"), {"metadata": {}})["metadata"].pop("namespace", None)
             for workload in (("DaemonSet", "corral-csi-node"), ("Deployment", "corral-csi-monitor")):
                 found[workload]["spec"]["template"]["metadata"].pop("annotations", None)
             data = found["ConfigMap", "corral-csi-volumes"]["data"]
             data["volumes.json"] = json.loads(data["volumes.json"])
             return found
 
-        options = ["corral-csi", CHART, "--namespace", "corral-csi", "--set", "image=localhost/corral-csi:newer",
+        image = self.kube.kubectl("-n", "corral-csi", "get", "daemonset/corral-csi-node", "-o", "jsonpath={..image}")
+        options = ["corral-csi", CHART, "--namespace", "corral-csi", "--set", f"image={image}",
                    "--set", f"volumes.shared.device={self.url}", "--set", "volumes.shared.formatOn=node1"]
         self.assertEqual(objects(self.kube.run("helm", "template", *options).stdout),
                          objects(self.kube.kubectl("kustomize", self.directory / "deploy")))
