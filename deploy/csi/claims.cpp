@@ -4,6 +4,7 @@
 #include <array>
 #include <cstdio>
 #include <filesystem>
+#include <thread>
 
 #include <fcntl.h>
 #include <fmt/ranges.h>
@@ -29,6 +30,8 @@ constexpr const char* kFailureFile = "failure";
 /// No claim's name has a dot, so claims and snapshots can share the locks and `unfinished`.
 constexpr std::string_view kSnapshotSuffix = ".snapshot";
 constexpr const char* kCapacityLock = "capacity.lock";
+/// A small copy ends within this time. After ABORTED, the caller repeats its request for a large one.
+constexpr std::chrono::seconds kAwaitCopy(10);
 
 bool is_snapshot(std::string_view name) {
   return name.ends_with(kSnapshotSuffix);
@@ -179,6 +182,15 @@ Result<ClaimLock> Claims::lock(const std::string& name) const {
 
 Result<ClaimLock> Claims::lock_shared(const std::string& name) const {
   return take_lock(name, F_RDLCK, F_OFD_SETLK);
+}
+
+Result<ClaimLock> Claims::lock_after_copy(const std::string& name, decltype(&Claims::lock) how) const {
+  const auto give_up = std::chrono::steady_clock::now() + kAwaitCopy;
+  for (;; std::this_thread::sleep_for(std::chrono::milliseconds(50))) {
+    Result<ClaimLock> taken = (this->*how)(name);
+    const bool is_busy = !taken && status_of(taken.error()) == Status::aborted;
+    if (!is_busy || !is_snapshot(name) || std::chrono::steady_clock::now() > give_up) return taken;
+  }
 }
 
 Result<FileDescriptor> Claims::open_records(const std::string& name) const {

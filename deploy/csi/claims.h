@@ -107,6 +107,8 @@ class Claims {
   /// Fails with ABORTED if another request holds the lock, on any node.
   Result<ClaimLock> lock(const std::string& name) const;
   Result<ClaimLock> lock_shared(const std::string& name) const;
+  /// One of those two, which waits a few seconds for a snapshot's lock. Its copy has that until after it is ready.
+  Result<ClaimLock> lock_after_copy(const std::string& name, decltype(&Claims::lock) how) const;
 
   Result<ClaimRecord> record(const std::string& name) const;
   Result<FileDescriptor> open_data(const std::string& name) const;

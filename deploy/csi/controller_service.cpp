@@ -128,7 +128,7 @@ Result<> copy_into_claim(Driver& driver, const Claims& claims, const ClaimLock& 
   TRY(const ClaimId source_id, source_id_in(request));
   if (record.source == id.text()) return refuse(Status::not_found, "the claim {} does not exist", record.source);
   TRY(const Claims source_claims, driver.open_claims(source_id.volume));
-  TRY(const ClaimLock source_lock, source_claims.lock_shared(source_id.name));
+  TRY(const ClaimLock source_lock, source_claims.lock_after_copy(source_id.name, &Claims::lock_shared));
   TRY(CloneSource source, source_claims.open_source(source_lock, source_id.name));
   TRY(record.capacity_bytes, choose_size(claims, request.capacity_range(), source.record.capacity_bytes));
   if (record.capacity_bytes < source.record.capacity_bytes)

@@ -104,7 +104,7 @@ Result<v1::Empty> delete_snapshot(Driver& driver, const v1::DeleteSnapshotReques
   const std::optional<ClaimId> id = ClaimId::parse_snapshot(request.snapshot_id());
   if (!id) return v1::Empty();
   TRY(const Claims claims, driver.open_claims(id->volume));
-  TRY(const ClaimLock lock, claims.lock(id->name));
+  TRY(const ClaimLock lock, claims.lock_after_copy(id->name, &Claims::lock));
   TRY_VOID(claims.remove(lock, id->name));
   driver.log.info("deleted {}", id->text());
   return v1::Empty();

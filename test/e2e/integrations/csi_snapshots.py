@@ -123,6 +123,16 @@ class Snapshots(TwoNodes):
         self.assertEqual(self.one.statistics(restored.volume_id, target).usage[0].total, 16 * MIB)
         self.assertEqual(self.unfinished(), [])
 
+    def test_a_request_waits_for_a_copy_that_ends_soon(self):
+        claim, _ = self.claim_with_file("brief")
+        with concurrent.futures.ThreadPoolExecutor() as pool:
+            with self.copies_held(self.one):
+                cut = self.one.cut("brief", claim)
+                deletion = pool.submit(self.two.controller.DeleteSnapshot, snapshot_id=cut.snapshot_id)
+                self.assertFalse(concurrent.futures.wait([deletion], 0.2).done)
+            deletion.result()
+        self.assertEqual(self.listed(snapshot_id=cut.snapshot_id), [])
+
     def test_an_interrupted_snapshot_gets_no_later_instant(self):
         claim, _ = self.claim_with_file("interrupted")
         with self.copies_held(self.one):
