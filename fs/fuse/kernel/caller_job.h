@@ -44,7 +44,7 @@ struct Job {
     std::uint64_t seen_at = 0;
     /// It leads a process group and ignores SIGTSTP, as a login shell does.
     bool has_job_control = false;
-    /// A signal has killed it in a request, which its exit status shows. This is not stored, so a crash forgets it.
+    /// A signal has killed it in a request, which its exit status shows.
     bool has_failed = false;
   };
   /// The caller, and then its ancestors while they have its real UID, cgroup and session. The parent of a worker that

@@ -8,6 +8,8 @@ namespace corral {
 
 namespace {
 constexpr unsigned kPidBits = 22;  // PID_MAX_LIMIT
+constexpr std::uint64_t kBackgroundFlag = 1;
+constexpr std::uint64_t kFailedFlag = 2;
 
 std::uint32_t narrow(std::uint64_t word) {
   return static_cast<std::uint32_t>(word);
@@ -21,8 +23,13 @@ void JobTable::restore() {
   });
   record_.read(LossRecord::Kind::job_member, [this](LossRecord::Key key, const LossRecord::Value& value) {
     if (const auto job = jobs_.find(key.first); job != jobs_.end())
-      job->second.members.at(key.second) = {narrow(value[0]), narrow(value[1]), narrow(value[2]),
-                                            value[3] != 0,    value[4],         value[5] != 0};
+      job->second.members.at(key.second) = {narrow(value[0]),
+                                            narrow(value[1]),
+                                            narrow(value[2]),
+                                            (value[3] & kBackgroundFlag) != 0,
+                                            value[4],
+                                            value[5] != 0,
+                                            (value[3] & kFailedFlag) != 0};
   });
   for (const auto& [id, job] : jobs_)
     latest_[job.members.front().process] = id;
@@ -30,7 +37,8 @@ void JobTable::restore() {
 
 void JobTable::store(JobId id, std::size_t index, const Job::Member& member) {
   record_.put({LossRecord::Kind::job_member, id, index},
-              {member.process, member.group, member.session, member.is_background ? 1U : 0U, member.seen_at,
+              {member.process, member.group, member.session,
+               (member.is_background ? kBackgroundFlag : 0) | (member.has_failed ? kFailedFlag : 0), member.seen_at,
                member.has_job_control ? 1U : 0U});
 }
 
@@ -63,7 +71,10 @@ JobId JobTable::renew(const ProcessIdentity& caller, std::uint64_t now) {
 void JobTable::note_killed(const ProcessIdentity& caller) {
   const auto latest = latest_.find(caller.process);
   if (latest == latest_.end()) return;
-  if (Job& job = jobs_.at(latest->second); job.describes(caller)) job.members.front().has_failed = true;
+  Job& job = jobs_.at(latest->second);
+  if (!job.describes(caller)) return;
+  job.members.front().has_failed = true;
+  store(latest->second, 0, job.members.front());
 }
 
 const Job* JobTable::find(JobId id) const {

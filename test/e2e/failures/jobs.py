@@ -103,7 +103,7 @@ class Fence(JobTest):
                    "print(os.getpid(), flush=True); signal.sigwait([signal.SIGUSR1]); os.stat('file')")
         write(self.other.path("file"), OLD)
         manager, sibling, writer = self.script(f'echo $$; sleep 600 & echo $!; python3 -c "{program}" & wait', 3)
-        holder = self.other.server()
+        holder = process_of(self.other.root)
         os.kill(holder, signal.SIGSTOP)
         try:
             os.kill(writer, signal.SIGUSR1)
