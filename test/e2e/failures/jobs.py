@@ -14,6 +14,7 @@ from collections.abc import Iterator, Sequence
 
 import support
 from cluster import assert_logged, read, write
+from handover import process_of
 from lost_changes import NEW, OLD, LossTest, fsync_error, lost, overwrite
 from support import run, tool, wait_until
 
