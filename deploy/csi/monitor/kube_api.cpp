@@ -67,7 +67,7 @@ class TlsExchange {
     if (SSL_set1_host(stream_.native_handle(), host.c_str()) != 1) return fail(EINVAL, "{} is no host name", host);
     stream_.next_layer().expires_after(limit);
     TRY_VOID(await([&](auto done) { stream_.next_layer().async_connect(addresses, done); }));
-    stream_.next_layer().socket().set_option(asio::ip::tcp::no_delay(true), error_);
+    stream_.next_layer().socket().set_option(asio::ip::tcp::no_delay(true));
     TRY_VOID(await([&](auto done) { stream_.async_handshake(asio::ssl::stream_base::client, done); }));
     return await([&](auto done) { http::async_write(stream_, request, done); });
   }
