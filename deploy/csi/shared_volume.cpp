@@ -214,10 +214,17 @@ Result<bool> SharedVolume::is_out_of_cluster(const std::string& node) const {
   const std::vector<ListedNode>& nodes = status.cluster->nodes;
   const auto is_this = [this](const ListedNode& one) { return one.name == member_name() && one.state == "online"; };
   if (std::ranges::none_of(nodes, is_this)) return fail(EIO, "the mount on {} is not a member", mount_point_);
-  // The name in a damaged slot is unknown.
-  return std::ranges::none_of(nodes, [name = member_name_of(node)](const ListedNode& one) {
-    return one.state == "unknown" || (one.name == name && one.state != "offline");
-  });
+  const std::string name = member_name_of(node);
+  // The name in a damaged slot is unknown. A node that has only its disk left keeps trying to join.
+  const auto may_write = [&name](const ListedNode& one) {
+    return one.state == "unknown" || (one.name == name && one.state != "offline" && one.state != "joining");
+  };
+  if (std::ranges::any_of(nodes, may_write)) return false;
+  // A node gets no glock before every member has installed a view with it.
+  TRY(const reports::Status own, local_status());
+  if (!own.cluster || !own.cluster->serving || !own.cluster->membership)
+    return fail(EIO, "the mount on {} is not serving", mount_point_);
+  return !std::ranges::contains(own.cluster->membership->members, name, &reports::ViewMember::node);
 }
 
 std::optional<std::vector<std::string>> SharedVolume::changed_fields() const {

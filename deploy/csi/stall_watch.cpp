@@ -18,6 +18,13 @@ constexpr std::chrono::seconds kLongestOutage(120);
 /// The mount has killed its writers already, so little is left to lose.
 constexpr std::chrono::seconds kLongestStallWhenLost(10);
 
+/// kubelet looks at a subPath itself before it unmounts it (doCleanSubPath() in
+/// pkg/volume/util/subpath/subpath_linux.go). K3s and MicroK8s have it built in.
+bool holds_up_kubernetes(const reports::WaitingProcess& waiter) {
+  return waiter.dying == true || waiter.name == "kubelet" || waiter.name == "kubelite" ||
+         waiter.name.starts_with("k3s");
+}
+
 }  // namespace
 
 Result<std::shared_ptr<const void>> StallWatch::begin_call() const {
@@ -37,9 +44,9 @@ Result<> StallWatch::look() {
   const bool is_lost = status && (status->withdrawn || (node.membership && node.membership->cut_off));
   // New requests to a mount that has withdrawn fail at once.
   is_stalled_ = is_silent || (status && !status->withdrawn && !node.serving);
-  const auto is_dying = [](const reports::WaitingProcess& one) { return one.dying == true; };
+  const auto counts = [is_lost](const reports::WaitingProcess& one) { return is_lost || holds_up_kubernetes(one); };
   // A silent mount does not say who is waiting.
-  const bool is_awaited = !status || calls_.use_count() > 1 || std::ranges::any_of(status->waiting, is_dying);
+  const bool is_awaited = !status || calls_.use_count() > 1 || std::ranges::any_of(status->waiting, counts);
   if (!is_awaited || !(is_stalled_ || is_lost)) {
     holds_up_since_.reset();
     return {};

@@ -4,8 +4,9 @@
 /// its fence. A killed container then never exits, and a drain never ends. So the driver kills the mount process, which
 /// ends the incarnation as a crash does: the supervisor fails the running requests, and starts a successor.
 ///
-/// That costs the node's unsynced changes. It is done only while a killed process or a CSI call waits, so pods that
-/// nobody stops survive an outage of the array of any length.
+/// That costs the node's unsynced changes. Unless the node is cut off from another member too, it is done only while
+/// kubelet, a killed process or a CSI call waits. So pods that nobody stops survive an outage of the array of any
+/// length.
 #pragma once
 
 #include <atomic>

@@ -114,10 +114,10 @@ corral_e2e(container_kills integrations/container_kills.py 4096)
 corral_e2e(csi             integrations/csi.py       4096)
 corral_e2e(csi_snapshots   integrations/csi_snapshots.py 4096)
 corral_e2e(csi_ownership   integrations/csi_ownership.py 4096 PARTS 3)
-corral_e2e(csi_failover    integrations/csi_failover.py 4096)
+corral_e2e(csi_failover    integrations/csi_failover.py 4096 PARTS 2)
 # The gRPC client belongs to Debian's interpreter, which need not be the first in PATH.
-set_tests_properties(e2e_csi e2e_csi_failover e2e_csi_snapshots e2e_csi_ownership.1 e2e_csi_ownership.2
-  e2e_csi_ownership.3 PROPERTIES ENVIRONMENT_MODIFICATION PATH=path_list_prepend:/usr/bin)
+set_tests_properties(e2e_csi e2e_csi_failover.1 e2e_csi_failover.2 e2e_csi_snapshots
+  e2e_csi_ownership.1 e2e_csi_ownership.2 e2e_csi_ownership.3 PROPERTIES ENVIRONMENT_MODIFICATION PATH=path_list_prepend:/usr/bin)
 corral_e2e(user_mount      mounts/user_mount.py 4096)
 # What no host does when a test wants it to.
 add_library(failing-calls MODULE failing_calls.cpp)

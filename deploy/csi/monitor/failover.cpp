@@ -5,8 +5,6 @@
 #include <memory>
 #include <set>
 
-#include <fmt/ranges.h>
-
 #include "deploy/csi/jobs.h"
 #include "deploy/csi/monitor/monitor.h"
 
@@ -23,7 +21,9 @@ struct NodePod {
   std::string name;
   std::string uid;
   nlohmann::json volumes;  ///< of its spec
-  bool is_replaceable = false;
+  std::string created;     ///< in RFC 3339 and UTC, so that times compare as texts
+  bool has_controller = false;
+  bool is_over = false;
   bool is_terminating = false;
 
   std::string path() const { return fmt::format("/api/v1/namespaces/{}/pods/{}", name_space, name); }
@@ -45,11 +45,19 @@ Result<std::vector<NodePod>> pods_on(const KubeApi& api, const std::string& node
                     .name = text_at(pod, "/metadata/name"),
                     .uid = text_at(pod, "/metadata/uid"),
                     .volumes = value_at(pod, "/spec/volumes"),
-                    .is_replaceable = has_replacing_controller(pod) && phase != "Succeeded" && phase != "Failed" &&
-                                      value_at(pod, "/metadata/deletionGracePeriodSeconds") != 0,
+                    .created = text_at(pod, "/metadata/creationTimestamp"),
+                    .has_controller = has_replacing_controller(pod),
+                    .is_over = phase == "Succeeded" || phase == "Failed" ||
+                               value_at(pod, "/metadata/deletionGracePeriodSeconds") == 0,
                     .is_terminating = !value_at(pod, "/metadata/deletionTimestamp").is_null()});
   }));
   return pods;
+}
+
+std::string unready_since(const nlohmann::json& node) {
+  for (const nlohmann::json& condition : value_at(node, "/status/conditions"))
+    if (text_at(condition, "/type") == "Ready") return text_at(condition, "/lastTransitionTime");
+  return {};
 }
 
 class Failover {
@@ -61,7 +69,7 @@ class Failover {
     Result<> outcome;
     std::erase_if(known_, [&](const auto& one) { return !nodes.contains(one.first) || is_ready(nodes.at(one.first)); });
     for (const auto& [name, node] : nodes)
-      if (const Result<> done = is_ready(node) ? Result<>() : evict_from(name); !done && outcome)
+      if (const Result<> done = is_ready(node) ? Result<>() : evict_from(name, unready_since(node)); !done && outcome)
         outcome = std::unexpected(done.error().within(fmt::format("node {} is not ready, and keeps some pods", name)));
     return outcome;
   }
@@ -69,29 +77,37 @@ class Failover {
  private:
   using Volumes = std::set<std::string>;
 
-  /// Empty if the pod has no volume of Corral's, or has other storage too.
-  Result<Volumes> volumes_of(const NodePod& pod) const {
+  /// Empty for a pod that is not to be evicted. If that has a claim, the log says why.
+  Result<Volumes> volumes_to_fence(const NodePod& pod) const {
     Volumes found;
+    std::string obstacle = pod.has_controller ? "" : "it has no controller that would start it on another node";
     for (const nlohmann::json& entry : pod.volumes) {
       const auto has_kind = [&entry](const char* kind) { return entry.contains(kind); };
       if (std::ranges::any_of(kLocalVolumeKinds, has_kind) || value_at(entry, "/csi/readOnly") == true) continue;
       const std::string claim_name = has_kind("ephemeral") ? pod.name + "-" + text_at(entry, "/name")
                                                            : text_at(entry, "/persistentVolumeClaim/claimName");
-      if (claim_name.empty()) return Volumes();
-      TRY(const nlohmann::json claim,
-          monitor_.api.get(fmt::format("/api/v1/namespaces/{}/persistentvolumeclaims/{}", pod.name_space, claim_name)));
-      const std::string bound_to = text_at(claim, "/spec/volumeName");
-      if (bound_to.empty()) return fail(EAGAIN, "the claim {} is not bound", claim_name);
-      TRY(const nlohmann::json persistent_volume, monitor_.api.get("/api/v1/persistentvolumes/" + bound_to));
-      const std::string volume = volume_of(persistent_volume);
-      if (volume.empty()) return Volumes();
-      found.insert(volume);
+      TRY(const std::string volume, claim_name.empty() ? "" : volume_of_claim(pod.name_space, claim_name));
+      if (volume.empty())
+        obstacle = fmt::format("Corral cannot fence its volume {}", text_at(entry, "/name"));
+      else
+        found.insert(volume);
     }
-    return found;
+    if (obstacle.empty() || found.empty()) return found;
+    monitor_.log.info("pod {}/{} is not evicted: {}", pod.name_space, pod.name, obstacle);
+    return Volumes();
+  }
+
+  /// Empty for the claim of another driver.
+  Result<std::string> volume_of_claim(const std::string& name_space, const std::string& name) const {
+    TRY(const nlohmann::json claim,
+        monitor_.api.get(fmt::format("/api/v1/namespaces/{}/persistentvolumeclaims/{}", name_space, name)));
+    const std::string bound_to = text_at(claim, "/spec/volumeName");
+    if (bound_to.empty()) return fail(EAGAIN, "the claim {} is not bound", name);
+    return monitor_.api.get("/api/v1/persistentvolumes/" + bound_to).transform(volume_of);
   }
 
   /// One pod's error does not keep the others.
-  Result<> evict_from(const std::string& node) {
+  Result<> evict_from(const std::string& node, const std::string& since) {
     TRY(std::vector<NodePod> pods, pods_on(monitor_.api, node));
     Result<> outcome;
     const auto holds = [&outcome](const auto& result) {
@@ -106,9 +122,10 @@ class Failover {
       return is_fenced[volume];
     };
     std::erase_if(pods, [&](const NodePod& pod) {
-      if (!pod.is_replaceable) return true;
+      // A pod that was put on a node known to be dead is pinned to it, and so would its successors be.
+      if (pod.is_over || pod.created >= since) return true;
       if (!known.contains(pod.uid)) {
-        const Result<Volumes> volumes = volumes_of(pod);
+        const Result<Volumes> volumes = volumes_to_fence(pod);
         if (!holds(volumes)) return true;
         known[pod.uid] = *volumes;
       }

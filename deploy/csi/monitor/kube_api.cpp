@@ -168,8 +168,11 @@ Result<std::string> KubeApi::send(const Request& request) const {
     return failure(EIO, error.what());
   }
   if (has_succeeded()) return std::move(body);
+  const http::status status = parser.get().result();
   return failure(
-      parser.get().result() == http::status::not_found ? ENOENT : EIO,
+      status == http::status::not_found  ? ENOENT
+      : status == http::status::conflict ? ESTALE
+                                         : EIO,
       fmt::format("{} {}", parser.get().result_int(), text_at(Json::parse(body, nullptr, false), "/message")));
 }
 
@@ -194,7 +197,7 @@ Result<> KubeApi::apply(const std::string& collection, const Json& object) const
 
 Result<> KubeApi::remove(const std::string& path, const Json& options) const {
   const Result<std::string> done = send({.method = http::verb::delete_, .path = path, .body = options.dump()});
-  if (!done && done.error().code() != ENOENT) return std::unexpected(done.error());
+  if (!done && !is_gone(done.error())) return std::unexpected(done.error());
   return {};
 }
 

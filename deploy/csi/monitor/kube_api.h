@@ -27,7 +27,7 @@ class KubeApi {
   Result<> patch(const std::string& path, const Json& changes) const;
   /// Creates or updates the object in this collection, by a server-side apply.
   Result<> apply(const std::string& collection, const Json& object) const;
-  /// `options` are DeleteOptions. A missing object is no error.
+  /// `options` are DeleteOptions. It is no error if the object is missing, or fails their preconditions.
   Result<> remove(const std::string& path, const Json& options = Json::object()) const;
 
   /// `exists` is false for an object that was deleted.

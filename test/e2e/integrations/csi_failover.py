@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 """What the driver does for the monitor, and about a mount that hangs."""
 
+import contextlib
 import json
 import os
 import signal
@@ -115,23 +116,49 @@ class Failover(Fences):
         self.must_wait(self.one)
         self.assertIsNone(container.poll())
 
-    def test_a_node_whose_disk_hangs_is_drained(self):
-        target = self.publish(self.two, "uid-6")
-        container = self.container(target, DIRECT_WRITER)
+    @contextlib.contextmanager
+    def dropping(self, match):
         with self.rejoining():
             run("nft", "add table ip cut; add chain ip cut out { type filter hook output priority 0; }; "
-                f"add rule ip cut out ip daddr 127.0.0.2 tcp dport {self.target.port} drop")
+                f"add rule ip cut out {match} drop")
             try:
                 wait_until(lambda: not self.report()["usable"], "the report tells of the loss", 30)
-                self.refused(Code.UNAVAILABLE, self.two.publish, "shared/any", "uid-7")
-                # The initiator would keep the write waiting for 120 s.
-                self.assertEqual(container.wait(60), -signal.SIGKILL)
-                self.assertIn("to end its incarnation", self.two.log.read_text())
-                self.two.unpublish(self.claim, target)
-                self.take_over()
+                yield
             finally:
                 run("nft", "delete table ip cut")
         wait_until(lambda: self.report()["usable"], "the node is usable again", 60)
+
+    def without_disk(self):
+        """The initiator would keep the requests waiting for 120 s."""
+        return self.dropping(f"ip daddr 127.0.0.2 tcp dport {self.target.port}")
+
+    def test_a_node_whose_disk_hangs_is_drained(self):
+        target = self.publish(self.two, "uid-6")
+        container = self.container(target, DIRECT_WRITER)
+        with self.without_disk():
+            self.refused(Code.UNAVAILABLE, self.two.publish, "shared/any", "uid-7")
+            self.assertEqual(container.wait(60), -signal.SIGKILL)
+            self.assertIn("to end its incarnation", self.two.log.read_text())
+            self.two.unpublish(self.claim, target)
+            self.take_over()
+
+    def test_a_look_at_a_sub_path_does_not_hang_with_the_disk(self):
+        sub_path = self.sub_path(self.publish(self.two, "uid-8", MANY))
+        with self.without_disk():
+            self.assertNotEqual(run("stat", str(sub_path / "file"), check=False, timeout=80).returncode, 0)
+
+    def test_a_node_that_keeps_trying_to_join_is_evictable(self):
+        def state():
+            nodes = json.loads(run(tool("corral"), "node", "list", "--json", str(self.one.root)).stdout)["nodes"]
+            return [node["state"] for node in nodes if node["name"] == "two"]
+
+        target = self.publish(self.two, "uid-9", MANY)
+        ports = ",".join(driver.volumes["shared"]["options"].rpartition("=")[2] for driver in (self.one, self.two))
+        with self.dropping(f"tcp dport {{ {ports} }}"):
+            wait_until(lambda: state() == ["joining"], "node two tries to join", 60)
+            self.assertEqual(self.ask("evict", pods=["uid-9"]).get("error"), None)
+        wait_until(lambda: "evicted" in self.condition(self.two, target).message, "the driver has read the record")
+        self.assert_unwritable(target)
 
     def test_changes_that_need_a_new_mount(self):
         def changed_after(**fields):
