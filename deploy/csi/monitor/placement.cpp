@@ -2,6 +2,7 @@
 // label, and a node has that label while its driver cannot use the volume. So other pods still go to that node.
 #include <algorithm>
 #include <memory>
+#include <set>
 
 #include <fmt/ranges.h>
 
@@ -22,12 +23,16 @@ constexpr std::chrono::minutes kRefreshWarnings(5);
 /// pkg/apis/core/validation/validation.go).
 Result<> add_affinities(const Monitor& monitor) {
   const std::string collection = "/api/v1/persistentvolumes";
+  // A new volume changes several times while it is bound, and those events may predate the patch.
+  std::set<std::string> patched;
   const auto visit = [&](const Json& object, bool exists) {
     const std::string volume = volume_of(object);
-    if (!exists || volume.empty() || !value_at(object, "/spec/nodeAffinity").is_null()) return;
+    const std::string uid = text_at(object, "/metadata/uid");
+    if (!exists || volume.empty() || !value_at(object, "/spec/nodeAffinity").is_null() || patched.contains(uid)) return;
     const Json required{{"nodeSelectorTerms", Json::array({reachable_nodes(volume)})}};
     const Result<> done = monitor.api.patch(collection + "/" + text_at(object, "/metadata/name"),
                                             {{"spec", {{"nodeAffinity", {{"required", required}}}}}});
+    if (done) patched.insert(uid);
     if (!done && done.error().code() != ENOENT) monitor.log.warning("{}", done.error().describe());
   };
   TRY(const std::string version, monitor.api.list(collection, visit));
