@@ -558,8 +558,8 @@ class Story(unittest.TestCase):
         self.assertEqual(self.shell("my-db-0", "cat /data/row"), "committed\n")
         self.assertIn("my-db-0", self.follow([look]))
         self.assertEqual({pod: identity(pod) for pod in bystanders}, bystanders)
-        self.assertIn("default/bare is not evicted", self.kube.kubectl(
-            "-n", "corral-csi", "logs", "--tail=-1", "-l", "app.kubernetes.io/name=corral-csi-monitor", check=False))
+        logs = self.directory.glob("node*/log/pods/*_corral-csi-monitor-*/monitor/*.log")
+        self.assertIn("default/bare is not evicted", "".join(log.read_text() for log in logs))
         self.assertIn(uid, self.in_driver(identity("my-db-0")[1], "ls", f"{MOUNT}/kubernetes/evictions/{place}"))
 
         # The dead node does not stall a rollout.
