@@ -6,7 +6,7 @@
 ///
 /// That costs the node's unsynced changes. Unless the node is cut off from another member too, it is done only while
 /// kubelet, a killed process or a CSI call waits. So pods that nobody stops survive an outage of the array of any
-/// length.
+/// length. A mount process that does not reply cannot say who waits, so it counts as holding Kubernetes up.
 #pragma once
 
 #include <atomic>

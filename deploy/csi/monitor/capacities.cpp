@@ -21,16 +21,14 @@ class Capacities {
   Result<> publish_due() {
     const Mirror::Objects classes = classes_.objects();
     std::erase_if(published_, [](const auto& one) { return Clock::now() > one.second + kBetweenCapacities; });
-    Result<> outcome;
+    FirstError errors;
     for (const auto& [name, storage_class] : classes) {
       const std::string uid = text_at(storage_class, "/metadata/uid");
       if (text_at(storage_class, "/provisioner") != kDriverName || published_.contains(uid)) continue;
-      if (const Result<> done = publish(name, uid, value_at(storage_class, "/parameters")); done)
-        published_[uid] = Clock::now();
-      else if (outcome)
-        outcome = std::unexpected(done.error().within("no capacity for the storage class " + name));
+      const Result<> done = publish(name, uid, value_at(storage_class, "/parameters"));
+      if (errors.check(done, "no capacity for the storage class " + name)) published_[uid] = Clock::now();
     }
-    return outcome;
+    return errors.result();
   }
 
  private:

@@ -3,6 +3,7 @@
 #include <algorithm>
 #include <array>
 #include <memory>
+#include <ranges>
 #include <set>
 
 #include "deploy/csi/jobs.h"
@@ -21,7 +22,6 @@ struct NodePod {
   std::string name;
   std::string uid;
   nlohmann::json volumes;  ///< of its spec
-  std::string created;     ///< in RFC 3339 and UTC, so that times compare as texts
   bool has_controller = false;
   bool is_over = false;
   bool is_terminating = false;
@@ -45,7 +45,6 @@ Result<std::vector<NodePod>> pods_on(const KubeApi& api, const std::string& node
                     .name = text_at(pod, "/metadata/name"),
                     .uid = text_at(pod, "/metadata/uid"),
                     .volumes = value_at(pod, "/spec/volumes"),
-                    .created = text_at(pod, "/metadata/creationTimestamp"),
                     .has_controller = has_replacing_controller(pod),
                     .is_over = phase == "Succeeded" || phase == "Failed" ||
                                value_at(pod, "/metadata/deletionGracePeriodSeconds") == 0,
@@ -54,33 +53,35 @@ Result<std::vector<NodePod>> pods_on(const KubeApi& api, const std::string& node
   return pods;
 }
 
-std::string unready_since(const nlohmann::json& node) {
-  for (const nlohmann::json& condition : value_at(node, "/status/conditions"))
-    if (text_at(condition, "/type") == "Ready") return text_at(condition, "/lastTransitionTime");
-  return {};
-}
-
 class Failover {
  public:
   explicit Failover(const Monitor& monitor) : monitor_(monitor) {}
 
   Result<> evict_from_dead_nodes() {
     const Mirror::Objects nodes = monitor_.nodes.objects();
-    Result<> outcome;
-    std::erase_if(known_, [&](const auto& one) { return !nodes.contains(one.first) || is_ready(nodes.at(one.first)); });
+    FirstError errors;
+    std::erase_if(dead_, [&](const auto& one) { return !nodes.contains(one.first) || is_ready(nodes.at(one.first)); });
     for (const auto& [name, node] : nodes)
-      if (const Result<> done = is_ready(node) ? Result<>() : evict_from(name, unready_since(node)); !done && outcome)
-        outcome = std::unexpected(done.error().within(fmt::format("node {} is not ready, and keeps some pods", name)));
-    return outcome;
+      if (!is_ready(node))
+        errors.check(evict_from(name), fmt::format("node {} is not ready, and keeps some pods", name));
+    return errors.result();
   }
 
  private:
   using Volumes = std::set<std::string>;
 
+  struct DeadNode {
+    std::set<std::string> first_pods;        ///< the UIDs of those that it had when it was first seen not ready
+    std::map<std::string, Volumes> volumes;  ///< by UID; a pod's volumes never change
+  };
+
   /// Empty for a pod that is not to be evicted. If that has a claim, the log says why.
-  Result<Volumes> volumes_to_fence(const NodePod& pod) const {
+  Result<Volumes> volumes_to_fence(const NodePod& pod, const DeadNode& node) const {
     Volumes found;
-    std::string obstacle = pod.has_controller ? "" : "it has no controller that would start it on another node";
+    std::string obstacle;
+    // Its successors would be pinned too, and be evicted without end.
+    if (!node.first_pods.contains(pod.uid)) obstacle = "it was put on a node that was not ready, so it is pinned there";
+    if (!pod.has_controller) obstacle = "it has no controller that would start it on another node";
     for (const nlohmann::json& entry : pod.volumes) {
       const auto has_kind = [&entry](const char* kind) { return entry.contains(kind); };
       if (std::ranges::any_of(kLocalVolumeKinds, has_kind) || value_at(entry, "/csi/readOnly") == true) continue;
@@ -107,33 +108,29 @@ class Failover {
   }
 
   /// One pod's error does not keep the others.
-  Result<> evict_from(const std::string& node, const std::string& since) {
+  Result<> evict_from(const std::string& node) {
     TRY(std::vector<NodePod> pods, pods_on(monitor_.api, node));
-    Result<> outcome;
-    const auto holds = [&outcome](const auto& result) {
-      if (!result && outcome) outcome = std::unexpected(result.error());
-      return result.has_value();
-    };
-    std::map<std::string, Volumes>& known = known_[node];
+    FirstError errors;
+    if (!dead_.contains(node)) dead_[node].first_pods.insert_range(pods | std::views::transform(&NodePod::uid));
+    std::map<std::string, Volumes>& known = dead_[node].volumes;
     std::map<std::string, bool> is_fenced;
     const auto has_fenced = [&](const std::string& volume) {
       if (!is_fenced.contains(volume))
-        is_fenced[volume] = holds(monitor_.ask_driver({.command = "evictable", .volume = volume, .node = node}));
+        is_fenced[volume] = errors.check(monitor_.ask_driver({.command = "evictable", .volume = volume, .node = node}));
       return is_fenced[volume];
     };
     std::erase_if(pods, [&](const NodePod& pod) {
-      // A pod that was put on a node known to be dead is pinned to it, and so would its successors be.
-      if (pod.is_over || pod.created >= since) return true;
+      if (pod.is_over) return true;
       if (!known.contains(pod.uid)) {
-        const Result<Volumes> volumes = volumes_to_fence(pod);
-        if (!holds(volumes)) return true;
+        const Result<Volumes> volumes = volumes_to_fence(pod, dead_[node]);
+        if (!errors.check(volumes)) return true;
         known[pod.uid] = *volumes;
       }
       return known[pod.uid].empty() || !std::ranges::all_of(known[pod.uid], has_fenced);
     });
-    if (pods.empty()) return outcome;
+    if (pods.empty()) return errors.result();
     TRY(const nlohmann::json current, monitor_.api.get("/api/v1/nodes/" + node));
-    if (is_ready(current)) return outcome;
+    if (is_ready(current)) return errors.result();
 
     std::map<std::string, std::vector<std::string>> records;
     for (const NodePod& pod : pods)
@@ -141,10 +138,10 @@ class Failover {
         records[volume].push_back(pod.uid);
     for (const auto& [volume, uids] : records)
       is_fenced[volume] =
-          holds(monitor_.ask_driver({.command = "evict", .volume = volume, .node = node, .pods = uids}));
+          errors.check(monitor_.ask_driver({.command = "evict", .volume = volume, .node = node, .pods = uids}));
     for (const NodePod& pod : pods)
-      if (std::ranges::all_of(known[pod.uid], has_fenced)) holds(delete_by_force(pod, node));
-    return outcome;
+      if (std::ranges::all_of(known[pod.uid], has_fenced)) errors.check(delete_by_force(pod, node));
+    return errors.result();
   }
 
   Result<> delete_by_force(const NodePod& pod, const std::string& node) const {
@@ -157,21 +154,18 @@ class Failover {
   }
 
   const Monitor& monitor_;
-  std::map<std::string, std::map<std::string, Volumes>> known_;  ///< by node and UID; a pod's volumes never change
+  std::map<std::string, DeadNode> dead_;
 };
 
 /// A node may return between the record of an eviction and the deletion. The pod has then lost its claims for good, and
 /// is deleted in the usual way.
 Result<> finish_evictions(const Monitor& monitor) {
   const Mirror::Objects nodes = monitor.nodes.objects();
-  Result<> outcome;
+  FirstError errors;
   for (const std::string& volume : monitor.volumes) {
     for (const auto& [name, node] : nodes) {
       const Result<MonitorReply> evicted = monitor.ask_driver({.command = "evicted", .volume = volume, .node = name});
-      if (!evicted) {
-        outcome = std::unexpected(evicted.error());
-        break;
-      }
+      if (!errors.check(evicted)) break;
       if (evicted->pods.empty()) continue;
       TRY(const std::vector<NodePod> pods, pods_on(monitor.api, name));
       for (const NodePod& pod : pods)
@@ -179,7 +173,7 @@ Result<> finish_evictions(const Monitor& monitor) {
           TRY_VOID(monitor.api.remove(pod.path(), {{"preconditions", {{"uid", pod.uid}}}}));
     }
   }
-  return outcome;
+  return errors.result();
 }
 
 }  // namespace

@@ -83,12 +83,10 @@ class Placement {
     std::map<std::string, Json> drivers;
     for (const auto& [name, pod] : pods)
       if (Json& driver = drivers[text_at(pod, "/spec/nodeName")]; !is_ready(driver)) driver = pod;
-    Result<> outcome;
-    for (const auto& [name, node] : nodes) {
-      const Result<> done = is_ready(node) ? (this->*step)(node, drivers[name]) : Result<>();
-      if (!done && outcome) outcome = std::unexpected(done.error().within("node " + name));
-    }
-    return outcome;
+    FirstError errors;
+    for (const auto& [name, node] : nodes)
+      if (is_ready(node)) errors.check((this->*step)(node, drivers[name]), "node " + name);
+    return errors.result();
   }
 
   Result<> label(const Json& node, const Json& driver) {

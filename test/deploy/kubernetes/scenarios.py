@@ -532,6 +532,15 @@ class Story(unittest.TestCase):
             return self.kube.kubectl("get", "pod", pod, "-o", "jsonpath={.metadata.uid} {.spec.nodeName}",
                                      check=False).split()
 
+        def run_under(kind, name, spec):
+            labels = {"app": name, "kind": kind}
+            self.apply({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": name}, "spec": {
+                "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}}})
+
+        def monitors_log():
+            logs = self.directory.glob("node*/log/pods/*_corral-csi-monitor-*/monitor/*.log")
+            return "".join(log.read_text() for log in logs)
+
         *setup, look = documented_steps("A dead node")
         self.follow(setup)
         self.wait_for_driver()
@@ -540,11 +549,11 @@ class Story(unittest.TestCase):
         # These stay: no controller, a DaemonSet, and no persistent volume.
         self.start_pod("bare", place, "by-helm")
         there = {"nodeSelector": {"kubernetes.io/hostname": place}}
-        for kind, spec in (("DaemonSet", pod_spec("by-helm", **there)), ("ReplicaSet", without_claim(**there))):
-            labels = {"app": "stays", "kind": kind}
-            self.apply({"apiVersion": "apps/v1", "kind": kind, "metadata": {"name": "stays"}, "spec": {
-                "selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": spec}}})
-        wait_until(lambda: len(self.pods("app=stays")) == 2, "the bystanders run")
+        run_under("DaemonSet", "stays", pod_spec("by-helm", **there))
+        run_under("ReplicaSet", "stays", without_claim(**there))
+        # This one is evicted, but its successor is put on the dead node again.
+        run_under("ReplicaSet", "pinned", pod_spec("by-helm", nodeName=place))
+        wait_until(lambda: len(self.pods("app=stays")) == 2 and self.pods("app=pinned"), "the other pods run")
         bystanders = {pod: identity(pod) for pod in ("bare", *self.pods("app=stays"))}
         self.shell("my-db-0", "echo committed | dd of=/data/row conv=fsync")
 
@@ -558,8 +567,8 @@ class Story(unittest.TestCase):
         self.assertEqual(self.shell("my-db-0", "cat /data/row"), "committed\n")
         self.assertIn("my-db-0", self.follow([look]))
         self.assertEqual({pod: identity(pod) for pod in bystanders}, bystanders)
-        logs = self.directory.glob("node*/log/pods/*_corral-csi-monitor-*/monitor/*.log")
-        self.assertIn("default/bare is not evicted", "".join(log.read_text() for log in logs))
+        self.assertIn("default/bare is not evicted", monitors_log())
+        wait_until(lambda: "so it is pinned there" in monitors_log(), "the pinned pod's successor stays")
         self.assertIn(uid, self.in_driver(identity("my-db-0")[1], "ls", f"{MOUNT}/kubernetes/evictions/{place}"))
 
         # The dead node does not stall a rollout.
@@ -569,8 +578,8 @@ class Story(unittest.TestCase):
                    "both living nodes get a new driver")
         victim.boot()
         self.kube.kubectl("wait", "--for=condition=Ready", "--timeout=240s", f"node/{place}")
-        self.kube.kubectl("delete", "statefulset/my-db", "daemonset/stays", "replicaset/stays", "pod/bare",
-                          "--cascade=foreground")
+        self.kube.kubectl("delete", "statefulset/my-db", "daemonset/stays", "replicaset/stays", "replicaset/pinned",
+                          "pod/bare", "--cascade=foreground")
 
     def test_23_the_volume_is_consistent(self):
         self.kube.run("helm", "uninstall", "corral-csi", "--namespace", "corral-csi", "--wait")
