@@ -190,7 +190,8 @@ Task<Result<Filesystem::Replayed>> Filesystem::replay_journals() {
   CO_TRY(VolumeReader reader, co_await VolumeReader::open(environment_.device));
   OfflineReplayOptions how;
   how.dry_run = environment_.device.geometry().read_only;
-  if (!environment_.first_mounter) how.only = environment_.journal;
+  how.in_use = !environment_.first_mounter;
+  if (how.in_use) how.only = environment_.journal;
   if (!options_.read_only) how.own = environment_.journal;
   how.on_mapped = [this](const JournalMap& map) { add_journal(map, volume_.system_extents); };
   how.on_epoch = [this](VolumeEpoch epoch) { epoch_.set(epoch); };

@@ -132,6 +132,7 @@ Task<Result<ReplayReport>> JournalRecovery::replay(Member dead, bool leave_work)
   CO_TRY_VOID(co_await journal_lock.acquire(dlm::Mode::exclusive, past_the_dead));
   OfflineReplayOptions how;
   how.only = journal;
+  how.in_use = true;
   how.leave_work = leave_work;
   how.before_reading = [this, dead](JournalId) { return wait_until_fenced(dead); };
   auto replays = co_await replay_offline(incarnation_.executor, reader, how, incarnation_.log);

@@ -236,8 +236,8 @@ Task<Result<>> ReplayOfAll::replay(const OfflineJournal& journal, JournalEnd aft
 
 Task<Result<>> ReplayOfAll::prepare_replay(const OfflineJournal& journal, const JournalHead& head) {
   if (options.own && journal.id != *options.own) CO_TRY_VOID(co_await note_work());
-  // A cluster replays one journal at a time, and kernel GFS2 cannot have had the volume since that node died.
-  if (options.only) co_return Result<>{};
+  // Kernel GFS2 cannot have had the volume since that node died.
+  if (options.in_use) co_return Result<>{};
   co_return co_await undo_interrupted_statfs_update(volume, volume.device(), journal.local_statfs, head);
 }
 

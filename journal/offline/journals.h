@@ -64,6 +64,8 @@ struct OfflineReplayOptions {
   std::function<void(const JournalMap&)> on_mapped = {};
   /// Gets the epoch that the volume has after the replay, unless the head of some journal cannot be found.
   std::function<void(VolumeEpoch)> on_epoch = {};
+  /// Other nodes have the volume mounted.
+  bool in_use = false;
 };
 
 struct OfflineReplay {

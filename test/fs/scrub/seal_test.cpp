@@ -394,6 +394,12 @@ TEST_CASE("power cuts within kernel GFS2's replay leave a healthy volume", "[sea
   REQUIRE(view_tree(crashed).contains({"", "df"}));
   CHECK((view_tree(image) == view_tree(crashed)));
   CHECK(repair_with(Repairer::fsck, image).report == repair_with(Repairer::fsck, crashed).report);
+
+  // As `corral replay` does for a single journal.
+  SimulatedVolume single(image);
+  const VolumeReader replayed = must(single.run(VolumeReader::open(single.device)));
+  must(single.run(replay_offline(single.executor, replayed, {.only = log.journal.id}, Logger(single.log))));
+  CHECK(ondisk::seal_of(must(single.run(replayed.system_file("statfs"))).block(), master) == ondisk::Seal::intact);
 }
 
 TEST_CASE("fsck restores a flip beside the one-bit repair of an older fsck, which stays", "[seals]") {
