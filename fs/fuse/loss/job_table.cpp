@@ -58,23 +58,22 @@ JobId JobTable::add(Job job) {
 }
 
 /// The PID may belong to a later child of the same parent by now.
-JobId JobTable::renew(const ProcessIdentity& caller, std::uint64_t now) {
+JobId JobTable::change_caller(const ProcessIdentity& caller, const auto& change) {
   const auto latest = latest_.find(caller.process);
   if (latest == latest_.end()) return 0;
   Job& job = jobs_.at(latest->second);
   if (!job.describes(caller)) return 0;
-  job.members.front().seen_at = now;
+  change(job.members.front());
   store(latest->second, 0, job.members.front());
   return latest->second;
 }
 
+JobId JobTable::renew(const ProcessIdentity& caller, std::uint64_t now) {
+  return change_caller(caller, [now](Job::Member& member) { member.seen_at = now; });
+}
+
 void JobTable::note_killed(const ProcessIdentity& caller) {
-  const auto latest = latest_.find(caller.process);
-  if (latest == latest_.end()) return;
-  Job& job = jobs_.at(latest->second);
-  if (!job.describes(caller)) return;
-  job.members.front().has_failed = true;
-  store(latest->second, 0, job.members.front());
+  change_caller(caller, [](Job::Member& member) { member.has_failed = true; });
 }
 
 const Job* JobTable::find(JobId id) const {

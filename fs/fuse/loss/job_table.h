@@ -28,6 +28,7 @@ class JobTable {
   void keep_only(const std::set<JobId>& used);
 
  private:
+  JobId change_caller(const ProcessIdentity& caller, const auto& change);
   void store(JobId id, std::size_t index, const Job::Member& member);
 
   LossRecord& record_;
