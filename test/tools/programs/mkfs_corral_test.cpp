@@ -101,6 +101,23 @@ TEST_CASE("a new volume is summed up, or not when quiet") {
   CHECK(quiet.output.empty());
 }
 
+TEST_CASE("a cluster's volume needs no option") {
+  const auto journals_of = [](const std::string& options, std::uint64_t mebibytes) {
+    const CommandResult made = mkfs(options + Image(mebibytes * kMiB).path());
+    INFO(made.output);
+    REQUIRE(made.exit_code == 0);
+    const std::string label = "Journals:";
+    return std::stoi(made.output.substr(made.output.find(label) + label.size()));
+  };
+  CHECK(journals_of("", 100) == 1);
+  CHECK(journals_of("", 600) == 2);
+  CHECK(journals_of("", 2048) == 8);
+  CHECK(journals_of("-J 8 ", 4096) == 8);
+  CHECK(journals_of("-J 64 ", 600) == 1);
+  CHECK(journals_of("-p lock_nolock ", 600) == 1);
+  CHECK(contains(mkfs("-U 1b4e28ba-2fa1-11d2-883f-b9a761bde3fb " + Image().path()), "\"corral:1b4e28ba\""));
+}
+
 TEST_CASE("-D tells where everything lies") {
   const CommandResult made = mkfs(kTable + "-D -j 2 " + Image().path());
   CHECK(contains(made, "Resource groups are not aligned to stripes\n"));
@@ -127,7 +144,8 @@ TEST_CASE("wrong usage changes nothing") {
   const Image image;
   const std::string& path = image.path();
   check_refused(mkfs(""), kUsageError, "no device given");
-  check_refused(mkfs(path), kUsageError, "-t CLUSTER:NAME");
+  check_refused(mkfs("-p lock_dlm " + path), kUsageError, "-t CLUSTER:NAME");
+  check_refused(mkfs("-t '' " + path), kUsageError, "-t CLUSTER:NAME");
   check_refused(mkfs("-t storage " + path), kUsageError, "one colon");
   check_refused(mkfs("-t a:b -p lock_other " + path), kUsageError, "lock_other");
   check_refused(mkfs("-t a:b -b 3000 " + path), kUsageError, "power of two");

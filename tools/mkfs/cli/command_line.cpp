@@ -2,12 +2,14 @@
 
 #include <algorithm>
 #include <cstdio>
+#include <span>
 #include <utility>
 #include <vector>
 
 #include <CLI/CLI.hpp>
 #include <boost/algorithm/string/split.hpp>
 #include <fmt/format.h>
+#include <fmt/ranges.h>
 #include <unistd.h>
 #include <uuid/uuid.h>
 
@@ -103,6 +105,8 @@ struct RawOptions {
   std::string extended;
   std::string uuid;
   std::optional<std::string> profile;
+  std::optional<std::uint32_t> journals;
+  bool has_lock_table = false;  ///< an empty one, as from an unset variable, is an error
   bool no_discard = false;
 };
 
@@ -110,10 +114,10 @@ void describe(CLI::App& app, RawOptions& raw) {
   FormatOptions& format = raw.command.format;
   app.set_version_flag("-V,--version", cluster::program_version("mkfs.corral"));
   app.add_option("-t,--lock-table", format.lock_table,
-                 "CLUSTER:NAME of the volume, at most 32 and 30 letters, digits, - and _")
+                 "CLUSTER:NAME of the volume, at most 32 and 30 letters, digits, - and _ (default: from the UUID)")
       ->type_name("CLUSTER:NAME");
-  app.add_option("-j,--journals", format.journals, "Number of journals, one for each mounted node")
-      ->capture_default_str();
+  app.add_option("-j,--journals", raw.journals,
+                 "Number of journals, one for each mounted node (default: 8, fewer below 2 GiB)");
   app.add_option_function<std::string>(
          "--for", [&raw](const std::string& name) { raw.profile = name; },
          "Store mount options for database, vm or files")
@@ -147,6 +151,11 @@ Result<> apply_profile(const std::string& name, FormatOptions& format) {
   return {};
 }
 
+/// Metrics and LABEL= tell volumes apart by this name.
+std::string default_lock_table(const FormatOptions& format) {
+  return fmt::format("corral:{:02x}", fmt::join(std::span(format.uuid).first<4>(), ""));
+}
+
 Result<> complete(RawOptions& raw, WallTime now) {
   raw.command.format.now = now;
   // An ordinary user could write nothing into a directory of root's.
@@ -156,9 +165,13 @@ Result<> complete(RawOptions& raw, WallTime now) {
   if (!raw.extended.empty()) TRY_VOID(apply_extended_options(raw.extended, raw.command));
   if (raw.command.device.empty()) return fail(EINVAL, "no device given");
   TRY_VOID(check_uuid(raw.uuid, raw.command));
-  raw.command.format.cluster = new_cluster(raw.command.device);
-  if (raw.profile) TRY_VOID(apply_profile(*raw.profile, raw.command.format));
-  return check_options(raw.command.format);
+  FormatOptions& format = raw.command.format;
+  if (has_cluster_area(format) && !raw.has_lock_table) format.lock_table = default_lock_table(format);
+  if (raw.journals) format.journals = *raw.journals;
+  raw.command.chooses_journals = has_cluster_area(format) && !raw.journals;
+  format.cluster = new_cluster(raw.command.device);
+  if (raw.profile) TRY_VOID(apply_profile(*raw.profile, format));
+  return check_options(format);
 }
 
 }  // namespace
@@ -173,6 +186,7 @@ std::variant<CommandLine, ExitCode> parse_command_line(int argc, const char* con
   } catch (const CLI::ParseError& error) {
     return app.exit(error) == 0 ? 0 : kUsageError;
   }
+  raw.has_lock_table = app.count("--lock-table") != 0;
   if (std::ranges::count(split(raw.extended, ','), "help") != 0) {
     fmt::print("{}", kExtendedOptionsHelp);
     return 0;

@@ -15,7 +15,8 @@ namespace corral::mkfs {
 /// What the user wants done.
 struct CommandLine {
   std::string device;
-  FormatOptions format;  ///< checked; uuid and now are set
+  FormatOptions format;           ///< checked; uuid and now are set
+  bool chooses_journals = false;  ///< their number depends on the volume's size, and is not in `format` yet
   bool discard = true;
   bool override_contents = false;  ///< do not ask, do not refuse: what is on the device goes
   bool quiet = false;
