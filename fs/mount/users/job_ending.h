@@ -1,4 +1,4 @@
-/// Finds and kills the processes of the jobs that a loss has hit. docs/guide/fence-and-crash.md states the rules.
+/// Finds and kills the processes of the jobs that a loss has hit. docs/reference/fence-and-crash.md has the rules.
 ///
 /// All functions scan /proc, so do not call them on the event loop thread.
 #pragma once

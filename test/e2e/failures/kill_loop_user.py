@@ -26,7 +26,7 @@ KINDS = ("append", "append-shared", "replace", "in-place", "names", "count", "re
 # What the loss of a node's life, of its disk or of its mount gives to those that use it. The write that meets a
 # write-protected disk gets EROFS (encode_error()).
 ERRORS_OF_LOSS = {errno.EIO, errno.ENOTCONN, errno.ECONNABORTED, errno.ESTALE, errno.ESHUTDOWN, errno.EROFS}
-# EIO from a lookup would detach mounts (docs/guide/fence-and-crash.md).
+# EIO from a lookup would detach mounts (docs/reference/fence-and-crash.md).
 ERRORS_OF_LOSS |= {errno.EINTR, errno.ENOMEM}
 BLOCK = 4096
 RECORD = 128
