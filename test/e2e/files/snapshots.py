@@ -219,11 +219,14 @@ class Commands(SnapshotTest):
         commands = commands_of(section_of("docs/guide/backup.md", "Backing up from a snapshot"))
         self.assertGreaterEqual(len(commands), 3)
         for command in commands:
+            if command.startswith("tar "):
+                os.unlink(one.path("document"))
             places = {"/mydata": one.root, "/mnt/view": self.view, "/backup": backups}
             typed = re.sub(r"(?<= )(/mydata|/mnt/view|/backup)\b", lambda found: places[found[1]], command)
             path = f"{os.path.dirname(tool('corral'))}:{os.environ['PATH']}"
             run("sh", "-c", typed, env={**os.environ, "PATH": path})
         self.assertEqual(run("tar", "-xOf", f"{backups}/mydata.tar", "./document").stdout, "text")
+        self.assertEqual(run("cat", one.path("document")).stdout, "text")
         self.umount_all()
 
     def test_check(self):

@@ -119,7 +119,7 @@ class DocumentedCommands(unittest.TestCase):
 
     def prepare(self, command):
         """What the page takes for granted at this point."""
-        if "volume.img" in command:
+        if ".img" in command:
             return
         if command.startswith(("mkfs.corral", "mount", "/dev/", "corral adopt", "corral release")):
             self.unmount()

@@ -201,7 +201,7 @@ class Procedures(unittest.TestCase):
         self.start_and_judge()
 
     def test_restore(self):
-        unmount, overwrite, check, mount = steps_of("docs/guide/backup.md", "Restore")
+        unmount, overwrite, check, mount = steps_of("docs/guide/backup.md", "Restoring a copy of the device")
         snapshot = self.lab.disk + ".snapshot"
         promised = self.one.commits()
         self.two.run("corral freeze /mydata")

@@ -358,7 +358,7 @@ class Manual(cluster.ClusterTest):
         write(one.path("file"), b"later")
         self.umount_all()
         run("cp", "--sparse=always", self.image + ".snapshot", self.image)
-        statuses, said = self.follow(steps_of(PAGE, "Restore")[2])
+        statuses, said = self.follow(steps_of(PAGE, "Restoring a copy of the device")[2])
         self.assertEqual(statuses, [0, 0, 0], said)
         one.start()
         support.wait_until(one.ready, "the node mounts", 90)
