@@ -1,5 +1,7 @@
 #include "fs/mount/incarnation/mount_snapshot.h"
 
+#include <vector>
+
 #include <nlohmann/json.hpp>
 
 #include "base/memory/shared_memory.h"
@@ -165,11 +167,14 @@ Result<nlohmann::json> MountSnapshot::answer(const nlohmann::json& request) {
 
 Task<std::optional<channel::Descriptors>> MountSnapshot::wait_for_descriptors(const FileDescriptor& listener) {
   Executor& executor = loop_.executor();
-  FileDescriptor connection;
+  // Whoever opens another socket in this directory connects too, to find the abandoned ones (open_control_listener()).
+  std::vector<FileDescriptor> connections;
   for (const Time until = executor.now() + kTimeToConnect; executor.now() < until && !ending_.stop_requested();) {
     co_await executor.sleep_for(kBetweenAccepts);
-    if (!connection) connection = FileDescriptor(accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC));
-    if (auto passed = channel::Descriptors::receive(connection.get(), MSG_DONTWAIT)) co_return passed;
+    if (FileDescriptor next(accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC)); next)
+      connections.push_back(std::move(next));
+    for (const FileDescriptor& connection : connections)
+      if (auto passed = channel::Descriptors::receive(connection.get(), MSG_DONTWAIT)) co_return passed;
   }
   co_return std::nullopt;
 }

@@ -8,6 +8,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -227,6 +228,26 @@ class Commands(SnapshotTest):
             run("sh", "-c", typed, env={**os.environ, "PATH": path})
         self.assertEqual(run("tar", "-xOf", f"{backups}/mydata.tar", "./document").stdout, "text")
         self.assertEqual(run("cat", one.path("document")).stdout, "text")
+        self.umount_all()
+
+    def test_the_probe_of_another_mount_is_not_taken_for_the_command(self):
+        def connect(path):
+            link = self.enterContext(socket.socket(socket.AF_UNIX))
+            link.connect(path)
+            return link
+
+        one, _ = self.mount_all()
+        device = os.stat(one.root).st_dev
+        control = connect(f"/run/corral/{os.major(device)}:{os.minor(device)}.sock")
+        control.sendall(b'{"command": "snapshot", "version": 1}\n')
+        door = json.loads(control.recv(4096))["socket"]
+        connect(door).close()
+        own, other = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        with own, other, open(os.memfd_create("small"), "wb", buffering=0) as memory:
+            memory.write(bytes(4096))
+            socket.send_fds(connect(door), [b"x"], [other.fileno(), memory.fileno(), memory.fileno()])
+            other.close()
+            self.assertIn(b"the shared memory has a wrong size", own.recv(4096))
         self.umount_all()
 
     def test_check(self):
