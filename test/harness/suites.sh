@@ -283,6 +283,7 @@ suite_docs() {
   test/lint/documented_metrics.py || bad=1
   test/lint/documented_messages.py || bad=1
   test/lint/documented_links.py || bad=1
+  test/bench/headlines --check || bad=1
   test/planted/plant "$work/planted" >/dev/null || bad=1
   return $bad
 }
