@@ -2,7 +2,7 @@ cmake_minimum_required(VERSION 4.4)
 
 option(CORRAL_PACKAGE "Programs as packages carry them: static, hardened, with a version that rises (tools/make-packages)"
   OFF)
-project(corral VERSION 0.4.0 LANGUAGES CXX DESCRIPTION "A shared-disk cluster filesystem in one FUSE process")
+project(corral VERSION 0.5.0 LANGUAGES CXX DESCRIPTION "A shared-disk cluster filesystem in one FUSE process")
 include(tools/cmake/version.cmake)
 include(tools/cmake/compiler.cmake)
 include(tools/cmake/dependencies.cmake)

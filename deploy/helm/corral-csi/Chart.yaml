@@ -2,4 +2,4 @@ apiVersion: v2
 name: corral-csi
 description: ReadWriteMany claims with enforced sizes on a shared disk
 type: application
-version: 0.4.0
+version: 0.5.0
