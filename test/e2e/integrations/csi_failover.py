@@ -146,6 +146,7 @@ class Failover(Fences):
         sub_path = self.sub_path(self.publish(self.two, "uid-8", MANY))
         with self.without_disk():
             self.assertNotEqual(run("stat", str(sub_path / "file"), check=False, timeout=80).returncode, 0)
+        wait_until(lambda: run("touch", str(sub_path / "file"), check=False).returncode == 0, "the cover is gone", 60)
 
     def test_a_node_that_keeps_trying_to_join_is_evictable(self):
         def state():
