@@ -5,6 +5,7 @@
 #include <cerrno>
 #include <csignal>
 #include <cstring>
+#include <ranges>
 #include <thread>
 #include <vector>
 
@@ -75,39 +76,38 @@ Result<> unmount_within(const std::string& directory, Duration limit) {
               directory, users.empty() ? "" : " by " + users, directory);
 }
 
-FileDescriptor process_of(const CorralMount& mount) {
-  const auto answer = mount.status();
-  const pid_t process = answer ? answer->pid : 0;
-  return process > 0 ? handle_of(process) : FileDescriptor();
+MountHolders::MountHolders(const CorralMount& mount) {
+  if (const auto status = mount.status(); status && status->pid > 0) process = handle_of(status->pid);
+  mounts = scan_processes([number = mount.number](ProcessScan& scan) {
+    decltype(mounts) found;
+    scan.for_each([&](const ScannedProcess& other) {
+      for (const MountEntry& entry : other.mounts())
+        if (is_same(entry, number)) found.emplace(entry.id, entry.directory);
+    });
+    return found;
+  });
 }
 
-namespace {
-/// Where else this host's users see the same filesystem, or a folder of it: "/srv/www".
-std::string other_places(const CorralMount& mount) {
-  std::vector<std::string> places;
-  for (const MountEntry& other : read_mount_table())
-    if (is_same(other, mount.number)) places.push_back(other.directory);
-  return fmt::format("{}", fmt::join(places, ", "));
-}
-}  // namespace
-
-Result<> wait_for_end(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
-  constexpr Duration kTimeToExit = std::chrono::seconds(3);
-  const std::string places = other_places(mount);
-  const std::string holders = name_processes(processes_that_see(mount.number));
-  // A new mount may already have reused the device number. The old process then only has to exit.
-  if (!holders.empty() && process && ends_within(process, std::min(limit, kTimeToExit))) return {};
+Result<> wait_for_end(const MountHolders& holders, const CorralMount& mount, Duration limit) {
+  const auto remains = [mounts = holders.mounts, number = mount.number](const MountEntry& entry) {
+    return is_same(entry, number) && mounts.contains({entry.id, entry.directory});
+  };
+  const std::vector<MountEntry> table = read_mount_table();
+  const std::string places = fmt::format(
+      "{}", fmt::join(table | std::views::filter(remains) | std::views::transform(&MountEntry::directory), ", "));
+  const std::string others = name_processes(
+      find_processes([remains](const ScannedProcess& other) { return std::ranges::any_of(other.mounts(), remains); }));
   if (!places.empty())
     return fail(EBUSY,
                 "{}: unmounted, but the volume or one of its directories is also mounted on {}: the node stays in the "
                 "cluster until that is unmounted, too",
                 mount.directory, places);
-  if (!holders.empty())
+  if (!others.empty())
     return fail(EBUSY,
                 "{}: unmounted here, but still mounted in another mount namespace, of {}: the node stays in the "
                 "cluster until that process (a container?) exits or unmounts it",
-                mount.directory, holders);
-  if (process && !ends_within(process, limit))
+                mount.directory, others);
+  if (holders.process && !ends_within(holders.process, limit))
     return fail(ETIMEDOUT,
                 "{}: unmounted, but its process is still running after {} s: there is much to write, or it is still "
                 "mounted in another mount namespace; the node leaves the cluster when the process exits",
@@ -140,7 +140,8 @@ Result<> await_unmount(dev_t mount) {
   }
 }
 
-Result<> unmount_by_force(const FileDescriptor& process, const CorralMount& mount, Duration limit) {
+Result<> unmount_by_force(const MountHolders& holders, const CorralMount& mount, Duration limit) {
+  const FileDescriptor& process = holders.process;
   const SystemClock clock;
   const Time give_up = clock.now() + limit;
   Result<> unmounted = unmount_within(mount.directory, limit);
@@ -154,7 +155,7 @@ Result<> unmount_by_force(const FileDescriptor& process, const CorralMount& moun
     return busy && umount2(mount.directory.c_str(), UMOUNT_NOFOLLOW | MNT_DETACH) == 0 ? Result<>{} : unmounted;
   }
   // A bind mount or a container may keep the filesystem alive after a successful umount(2), too.
-  if (unmounted && wait_for_end(process, mount, limit)) return {};
+  if (unmounted && wait_for_end(holders, mount, limit)) return {};
   syscall(SYS_pidfd_send_signal, process.get(), SIGTERM, nullptr, 0);
   if (ends_within(process, limit)) return {};
   return fail(ETIMEDOUT, "{}: the mount process has not left the cluster {} s after SIGTERM", mount.directory,

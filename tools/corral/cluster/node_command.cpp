@@ -220,14 +220,14 @@ int run_node_leave(const NodeArguments& arguments) {
   if (!mount)
     return report_of_nodes(arguments.target.empty() ? "node leave" : arguments.target, std::unexpected(mount.error()));
   const auto limit = seconds(arguments.timeout_seconds);
-  const FileDescriptor process = process_of(*mount);
+  const MountHolders holders(*mount);
   // Its services may use it. An error: it runs none.
-  if (process) [[maybe_unused]]
+  if (holders.process) [[maybe_unused]]
     const auto ended = mount->command(reports::ServiceRequest{.leave = true});
-  Result<> left = arguments.force ? unmount_by_force(process, *mount, limit) : unmount_within(mount->directory, limit);
+  Result<> left = arguments.force ? unmount_by_force(holders, *mount, limit) : unmount_within(mount->directory, limit);
   if (!left && left.error().code() == EBUSY) [[maybe_unused]]
     const auto begun = mount->ask(reports::ServiceRequest{.stay = true});
-  if (left && !arguments.force) left = wait_for_end(process, *mount, limit);
+  if (left && !arguments.force) left = wait_for_end(holders, *mount, limit);
   if (left) fmt::print("{} is unmounted; this node has left the cluster of {}\n", mount->directory, mount->device);
   return report_of_nodes(mount->directory, left);
 }
