@@ -46,6 +46,12 @@ class Machine(Host):
             said = self.run(f"setsid /usr/bin/python3 /users.py {role} </dev/null >>/{role}.log 2>&1 & echo $!")
             self.groups.append(int(said))
 
+    def restart_killed_database(self):
+        """The new mount kills the database if the crash came in the middle of a commit, and so lost changes."""
+        events = json.loads(self.run("corral events --json /mydata"))["events"]
+        if any(f"{self.groups[0]} (python3): it lost changes" in event.get("detail", "") for event in events):
+            self.start_users("database")
+
     def stop_users(self):
         for group in self.groups:
             self.run(f"kill -9 {group} -{group} 2>/dev/null; wait {group}; true")
@@ -64,8 +70,13 @@ class Machine(Host):
     def wait_for(self, role, word):
         """Waits for a new line that starts with the word."""
         old = len(self.log(role))
-        wait_until(lambda: any(line.startswith(word) for line in self.log(role)[old:]),
-                   f"{self.name}: {role}: {word}", 90)
+        try:
+            wait_until(lambda: any(line.startswith(word) for line in self.log(role)[old:]),
+                       f"{self.name}: {role}: {word}", 90)
+        except AssertionError as failure:
+            lines = self.log(role)
+            failure.add_note(f"{len(lines) - old} lines meanwhile; the log ends with {lines[-3:]}")
+            raise
 
     def crash_mount(self):
         support.kill_node(json.loads(self.run("corral status --local --json /mydata"))["mount"]["pid"])
@@ -157,6 +168,7 @@ class Procedures(unittest.TestCase):
         self.two.wait_for("database", "committed")
         self.one.wait_for("database", "error")
         self.remount(self.one)
+        self.one.restart_killed_database()
         self.judge(master=self.two, standby=self.one)
 
     def replace(self, is_alive):
