@@ -68,18 +68,25 @@ Task<Result<std::optional<BlockNo>>> find_successor(Volume& volume, const Refere
   co_return co_await find_lost_header(volume, references, gap.begin + largest_span(volume.geometry, length - 1), end);
 }
 
-/// Where the next header goes if it has left no trace: up to `reach`, at the longest run of unreferenced blocks. The
-/// true header and bitmap were such a run.
+/// A group's data blocks are a multiple of 4, so it may end before the next header.
+bool holds_last_blocks(const Geometry& geometry, const References& references, BlockNo begin, BlockNo end) {
+  const std::optional<GroupShape> shape = group_within(geometry, end - begin);
+  return shape && !references.any(begin + shape->blocks(), end);
+}
+
+/// Where the next header goes if it has left no trace, up to `reach`. The true header and bitmap were a run of
+/// unreferenced blocks. So this is a run from which one group can hold the rest of the gap, or else the longest run.
 BlockNo place_for_header(const Geometry& geometry, const References& references, GroupGap gap, BlockNo reach) {
   const std::uint64_t needed = geometry.rgrp_length((gap.end - gap.begin) / kBlocksPerBitmapByte);
   BlockNo best = reach;
   std::uint64_t best_run = 0;
-  for (BlockNo place = reach; place > gap.begin + kLeastGroupBlocks && best_run < needed;
-       place = BlockNo(place.value - 1)) {
+  for (BlockNo place = reach; place > gap.begin + kLeastGroupBlocks; place = BlockNo(place.value - 1)) {
     const std::uint64_t run = references.first(place, std::min(gap.end, place + needed)) - place;
-    // A group's data blocks are a multiple of 4, so it may end before the next header.
-    if (run <= best_run || references.any(gap.begin + group_within(geometry, place - gap.begin)->blocks(), place))
-      continue;
+    if (run == 0 || !holds_last_blocks(geometry, references, gap.begin, place)) continue;
+    if (holds_last_blocks(geometry, references, place, gap.end) &&
+        run >= group_within(geometry, gap.end - place)->length)
+      return place;
+    if (run <= best_run) continue;
     best = place;
     best_run = run;
   }
