@@ -21,7 +21,7 @@ class FileModel {
   std::uint64_t data_blocks() const { return stuffed_ ? 0 : blocks_.size(); }
 
   void write(std::uint64_t offset, std::span<const std::byte> data) {
-    if (offset + data.size() > geometry_.stuffed_bytes()) stuffed_ = false;
+    make_room(offset + data.size());
     for (std::size_t i = 0; i < data.size();) {
       auto& block = make(block_of(offset + i));
       std::size_t at = in_block(offset + i);
@@ -33,7 +33,7 @@ class FileModel {
   }
 
   void truncate(std::uint64_t size) {
-    if (size > geometry_.stuffed_bytes()) stuffed_ = false;
+    make_room(size);
     if (size < size_) {
       zero(size, bytes_of(geometry_.blocks_for(size)));
       blocks_.erase(blocks_.lower_bound(geometry_.blocks_for(size)), blocks_.end());
@@ -52,7 +52,7 @@ class FileModel {
 
   void allocate(std::uint64_t offset, std::uint64_t length, bool keep_size) {
     const std::uint64_t end = offset + length;
-    if (end > geometry_.stuffed_bytes()) stuffed_ = false;
+    make_room(end);
     if (!stuffed_)
       for (std::uint64_t block = block_of(offset); block <= block_of(end - 1); ++block)
         make(block);
@@ -103,6 +103,12 @@ class FileModel {
     auto& bytes = blocks_[block];
     bytes.resize(geometry_.block_size());
     return bytes;
+  }
+  /// Unstuffing gives the contents a block even if they were never written, as gfs2_unstuff_dinode() does.
+  void make_room(std::uint64_t end) {
+    if (!stuffed_ || end <= geometry_.stuffed_bytes()) return;
+    stuffed_ = false;
+    if (size_ > 0) make(0);
   }
 
   ondisk::Geometry geometry_;

@@ -67,7 +67,9 @@ bool User::end(const Entry& entry, int error, std::initializer_list<int> answers
     entry->void_of_effect = true;
     return false;
   }
-  if ((error != EIO && error != EBADE) || !excused()) {
+  // A write that the loss of the node interrupts returns a short count (EMSGSIZE here), which no program gets to see.
+  const bool is_cut_off = error == EMSGSIZE && !answers_leave();
+  if ((error != EIO && error != EBADE && !is_cut_off) || !excused()) {
     simulation_.fail_run(
         fmt::format("node {}: {} ends with {}", host_.name(), entry->describe(), std::strerror(error)));
   }
