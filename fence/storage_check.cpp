@@ -7,6 +7,7 @@
 
 #include "base/disk/bad_sectors.h"
 #include "base/disk/shared_disks.h"
+#include "base/first_error.h"
 #include "base/memory/aligned_buffer.h"
 #include "dlm/cluster/timing.h"
 
@@ -224,20 +225,20 @@ Task<Result<>> StorageChecker::check_key_of(cluster::Slot slot) {
   }
 }
 
-Task<void> keep_first_error(Task<Result<>> check, Result<>& first) {
-  Result<> checked = co_await check;
-  if (first) first = std::move(checked);
+Task<void> keep_first_error(Task<Result<>> check, FirstError& errors) {
+  const Result<> checked = co_await check;
+  errors.check(checked);
 }
 
 /// After a power failure all members are silent, so they are watched together.
 Task<Result<>> StorageChecker::check_keys(const RegistrationTables& tables) {
-  Result<> checked;
+  FirstError errors;
   Scope watches(parts_.executor);
   for (const cluster::Slot& slot : slots_)
     if (slot.state == cluster::SlotState::member && lacks_key(slot, tables))
-      watches.spawn(keep_first_error(check_key_of(slot), checked));
+      watches.spawn(keep_first_error(check_key_of(slot), errors));
   co_await watches.join();
-  co_return checked;
+  co_return errors.result();
 }
 
 Task<Result<>> StorageChecker::run() {

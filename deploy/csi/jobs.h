@@ -19,21 +19,6 @@ enum class Repeat : std::uint8_t { always, until_done };
 /// Runs the job again after each pause. An error is logged when it first appears. FAILED_PRECONDITION counts as done.
 void start_job(const Logger& log, Repeat repeat, std::chrono::seconds pause, std::function<Result<>()> job);
 
-/// Lets a job continue after one of its parts has failed.
-class FirstError {
- public:
-  /// Returns whether the part has succeeded.
-  template <class T>
-  bool check(const Result<T>& part, const std::string& context = {}) {
-    if (!part && result_) result_ = std::unexpected(context.empty() ? part.error() : part.error().within(context));
-    return part.has_value();
-  }
-  const Result<>& result() const { return result_; }
-
- private:
-  Result<> result_;
-};
-
 /// Returns nothing if the work takes longer. It continues then, so it must own what it uses.
 template <class Work>
 std::optional<std::invoke_result_t<Work>> result_within(std::chrono::seconds limit, Work work) {

@@ -1,6 +1,7 @@
 // The standard provisioner publishes capacities only for a driver with a topology, and this one has none.
 #include <memory>
 
+#include "base/first_error.h"
 #include "deploy/csi/jobs.h"
 #include "deploy/csi/monitor/monitor.h"
 

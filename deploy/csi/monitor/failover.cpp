@@ -6,6 +6,7 @@
 #include <ranges>
 #include <set>
 
+#include "base/first_error.h"
 #include "deploy/csi/jobs.h"
 #include "deploy/csi/monitor/monitor.h"
 

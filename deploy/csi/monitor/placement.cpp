@@ -6,6 +6,7 @@
 
 #include <fmt/ranges.h>
 
+#include "base/first_error.h"
 #include "deploy/csi/jobs.h"
 #include "deploy/csi/monitor/monitor.h"
 

@@ -5,6 +5,7 @@
 #include <vector>
 
 #include "base/disk/thin_pool.h"
+#include "base/first_error.h"
 #include "base/memory/memory_reserve.h"
 
 namespace corral {
@@ -249,13 +250,14 @@ Task<void> WriteOut::write_aged() {
 
 Task<Result<>> WriteOut::write_back_all() {
   start_all();
-  Result<> first;
+  FirstError errors;
   for (auto& dirty : all_dirty()) {
     // Its inode is not held over the waits for others: once nothing is left to write it may be freed.
     if (!dirty->is_linked()) continue;
-    if (auto written = co_await dirty->write_back(); !written && first) first = written;
+    const Result<> written = co_await dirty->write_back();
+    errors.check(written);
   }
-  co_return first;
+  co_return errors.result();
 }
 
 }  // namespace corral
