@@ -236,6 +236,15 @@ Result<Placement> Placer::place() {
 
 }  // namespace
 
+std::uint32_t usual_journal_count(const FormatOptions& options, const DeviceGeometry& device) {
+  constexpr std::uint64_t kMostUsualJournals = 8;
+  constexpr std::uint64_t kJournalsShare = 8;
+  const std::uint64_t bytes = options.block_count ? *options.block_count * options.block_size : device.size_bytes;
+  const std::uint64_t journal_bytes = options.journal_mebibytes.value_or(usual_journal_mebibytes(bytes)) * kMebibyte;
+  return static_cast<std::uint32_t>(
+      std::clamp<std::uint64_t>(bytes / kJournalsShare / journal_bytes, 1, kMostUsualJournals));
+}
+
 Result<Placement> place_volume(const FormatOptions& options, const DeviceGeometry& device,
                                const DirectorySizes& directories) {
   return Placer(options, device, directories).place();

@@ -71,6 +71,9 @@ struct Placement {
   SystemFiles system{};
 };
 
+/// For a cluster whose size was not given: eight, or as many as take no more than an eighth of the volume.
+std::uint32_t usual_journal_count(const FormatOptions& options, const DeviceGeometry& device);
+
 /// Options that passed check_options(). EINVAL where they do not suit the device, ENOSPC where it is too small: the
 /// message tells what would do.
 Result<Placement> place_volume(const FormatOptions& options, const DeviceGeometry& device,

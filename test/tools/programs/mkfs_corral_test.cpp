@@ -110,7 +110,8 @@ TEST_CASE("a cluster's volume needs no option") {
     return std::stoi(made.output.substr(made.output.find(label) + label.size()));
   };
   CHECK(journals_of("", 100) == 1);
-  CHECK(journals_of("", 600) == 2);
+  CHECK(journals_of("", 600) == 4);
+  CHECK(journals_of("", 1024) == 8);
   CHECK(journals_of("", 2048) == 8);
   CHECK(journals_of("-J 8 ", 4096) == 8);
   CHECK(journals_of("-J 64 ", 600) == 1);

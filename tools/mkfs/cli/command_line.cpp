@@ -117,7 +117,7 @@ void describe(CLI::App& app, RawOptions& raw) {
                  "CLUSTER:NAME of the volume, at most 32 and 30 letters, digits, - and _ (default: from the UUID)")
       ->type_name("CLUSTER:NAME");
   app.add_option("-j,--journals", raw.journals,
-                 "Number of journals, one for each mounted node (default: 8, fewer below 2 GiB)");
+                 "Number of journals, one for each mounted node (default: 8, fewer below 1 GiB)");
   app.add_option_function<std::string>(
          "--for", [&raw](const std::string& name) { raw.profile = name; },
          "Store mount options for database, vm or files")

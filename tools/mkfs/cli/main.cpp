@@ -1,5 +1,4 @@
 // mkfs.corral: makes a volume.
-#include <algorithm>
 #include <cstdio>
 #include <memory>
 
@@ -15,6 +14,7 @@
 #include "tools/mkfs/cli/command_line.h"
 #include "tools/mkfs/cli/signatures.h"
 #include "tools/mkfs/cli/terminal.h"
+#include "tools/mkfs/placement.h"
 #include "tools/mkfs/volume_image.h"
 #include "tools/mkfs/write_volume.h"
 
@@ -29,21 +29,6 @@ DeviceGeometry geometry_for(const CommandLine& command, const Device& device) {
   DeviceGeometry test = *command.test_topology;
   test.size_bytes = geometry.size_bytes;
   return test;
-}
-
-/// A cluster gets journals for eight nodes, if they take no more than an eighth of the volume.
-FormatOptions format_for(const CommandLine& command, const DeviceGeometry& geometry) {
-  constexpr std::uint64_t kMostDefaultJournals = 8;
-  constexpr std::uint64_t kJournalsShare = 8;
-  constexpr std::uint32_t kLargestJournalOfSmallVolumeMebibytes = 32;
-  FormatOptions format = command.format;
-  if (!command.chooses_journals) return format;
-  const std::uint64_t blocks = format.block_count.value_or(geometry.size_bytes / format.block_size);
-  const std::uint64_t journal_bytes =
-      format.journal_mebibytes.value_or(kLargestJournalOfSmallVolumeMebibytes) * kMebibyte;
-  const std::uint64_t fitting = blocks / (kJournalsShare * journal_bytes / format.block_size);
-  format.journals = static_cast<std::uint32_t>(std::clamp<std::uint64_t>(fitting, 1, kMostDefaultJournals));
-  return format;
 }
 
 /// Refuses, asks or erases, as the user wants it, where the device has contents that may still be needed.
@@ -76,7 +61,9 @@ Result<> make_volume(const CommandLine& command) {
       loop.run_until_done(cluster::open_volume(loop, command.device, cluster::Purpose::format)));
   const auto& device = opened.device;
   const DeviceGeometry geometry = geometry_for(command, *device);
-  auto image = VolumeImage::plan(format_for(command, geometry), geometry);
+  FormatOptions format = command.format;
+  if (command.chooses_journals) format.journals = usual_journal_count(format, geometry);
+  auto image = VolumeImage::plan(format, geometry);
   if (!image) return std::unexpected(image.error().within(command.device));
   if (!command.quiet) warn_of_small_blocks(command, geometry);
   TRY_VOID(clear_old_contents(command, loop, opened));
