@@ -1,9 +1,10 @@
 #include "fs/mount/incarnation/mount_snapshot.h"
 
-#include <vector>
+#include <list>
 
 #include <nlohmann/json.hpp>
 
+#include "base/async/sync.h"
 #include "base/memory/shared_memory.h"
 #include "base/system_random.h"
 #include "fs/control/control_listener.h"
@@ -19,9 +20,9 @@ using snapshot::EndCause;
 namespace {
 /// The command connects as soon as it has the invitation.
 constexpr Duration kTimeToConnect = std::chrono::seconds(10);
-constexpr Duration kBetweenAccepts = std::chrono::milliseconds(2);
 /// umount(8) returns before the command of that view has closed its channel.
 constexpr Duration kTimeForLastClient = std::chrono::seconds(1);
+constexpr Duration kBetweenLooks = std::chrono::milliseconds(2);
 /// A message must fit the command's buffer.
 constexpr std::size_t kMostErrorBytes = 2048;
 
@@ -61,7 +62,7 @@ class MountSnapshot::Client {
     CO_TRY(watch_, mount_.loop_.watch_readable(socket_.get(), [this] { return drain(); }));
     Executor& executor = mount_.loop_.executor();
     for (const Time until = executor.now() + kTimeForLastClient; mount_.snapshots_.serves() && executor.now() < until;)
-      co_await executor.sleep_for(kBetweenAccepts);
+      co_await executor.sleep_for(kBetweenLooks);
     if (stopping_.stop_requested()) co_return fail(ECANCELED, "the volume is being unmounted");
     CO_TRY(server_, mount_.snapshots_.serve({.id = random_seed() | 1,
                                              .store = std::move(store),
@@ -166,17 +167,32 @@ Result<nlohmann::json> MountSnapshot::answer(const nlohmann::json& request) {
 }
 
 Task<std::optional<channel::Descriptors>> MountSnapshot::wait_for_descriptors(const FileDescriptor& listener) {
-  Executor& executor = loop_.executor();
+  struct Connection {
+    FileDescriptor socket;
+    std::unique_ptr<EventLoop::Watch> watch{};
+  };
+  std::optional<channel::Descriptors> passed;
+  Event done(loop_.executor());
+  const std::stop_callback mount_ends(ending_.get_token(), [&done] { done.set(); });
   // Whoever opens another socket in this directory connects too, to find the abandoned ones (open_control_listener()).
-  std::vector<FileDescriptor> connections;
-  for (const Time until = executor.now() + kTimeToConnect; executor.now() < until && !ending_.stop_requested();) {
-    co_await executor.sleep_for(kBetweenAccepts);
-    if (FileDescriptor next(accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC)); next)
-      connections.push_back(std::move(next));
-    for (const FileDescriptor& connection : connections)
-      if (auto passed = channel::Descriptors::receive(connection.get(), MSG_DONTWAIT)) co_return passed;
-  }
-  co_return std::nullopt;
+  // Such a connection becomes readable at EOF, and the command's with its only message.
+  std::list<Connection> connections;
+  const auto receive = [&](Connection& connection) {
+    if (!passed) passed = channel::Descriptors::receive(connection.socket.get(), MSG_DONTWAIT);
+    if (passed) done.set();
+    connection.watch.reset();
+    return EventLoop::Drained::all;
+  };
+  const auto accepting = loop_.watch_readable(listener.get(), [&] {
+    while (FileDescriptor next{accept4(listener.get(), nullptr, nullptr, SOCK_CLOEXEC)}) {
+      Connection& connection = connections.emplace_back(std::move(next));
+      auto watch = loop_.watch_readable(connection.socket.get(), [&] { return receive(connection); });
+      if (watch) connection.watch = std::move(*watch);
+    }
+    return EventLoop::Drained::all;
+  });
+  if (accepting) co_await done.wait_until(loop_.executor().now() + kTimeToConnect);
+  co_return passed;
 }
 
 Task<void> MountSnapshot::serve(std::string path, FileDescriptor listener, channel::SnapshotRequest request) {

@@ -58,7 +58,7 @@ Task<Result<>> SnapshotDevice::take(snapshot_channel::SnapshotRequest request, F
 EventLoop::Drained SnapshotDevice::drain() {
   const auto take = [this](snapshot_channel::Reply reply) { take_reply(std::move(reply)); };
   if (!snapshot_channel::receive_all<snapshot_channel::Reply>(socket_.get(), take)) {
-    take({.error = "the snapshot has ended: the mount process has exited"});
+    take({.error = "the snapshot has ended: the mount process has exited, or has closed the connection"});
     watch_.reset();
   }
   changed_.notify_all();
