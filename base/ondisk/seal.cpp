@@ -74,8 +74,8 @@ Error seal_error(std::span<const std::byte> block, BlockNo address) {
     return fail_corrupt("block {} ({}) holds what was written for block {}", address.value, type, header.jid.value())
         .error();
   return fail_corrupt(
-             "block {} ({}) fails its checksum: it is damaged, or fsck.gfs2 or an older fsck.corral has changed it, "
-             "which fsck.corral -y cures",
+             "block {} ({}) fails its checksum: it is damaged, or fsck.gfs2 or an older fsck.corral has changed it; "
+             "fsck.corral -y repairs both",
              address.value, type)
       .error();
 }
