@@ -244,6 +244,29 @@ class OnFile(ClusterTest):
         self.check_no_recovery()
         self.finish()
 
+    def check_profile(self, profile: str, options: str) -> None:
+        """Both ways to upgrade, on a volume for which the earlier release has stored the profile."""
+        if IS_RETIRED:
+            self.skipTest("that release has no profiles")
+        run(released("corral"), "config", "set", self.bystander(), "mount-options", profile)
+        nodes = self.mount_old_cluster()
+        self.check_handovers()
+        self.move_one_by_one(nodes)
+        upgrade(nodes[0].root, "--program", NEW)
+        self.assertRegex(run(tool("corral"), "status", nodes[0].root).stdout,
+                         rf"{nodes[0].name}.*: release .*, options {options}\n")
+        self.check_no_recovery()
+        self.finish()
+
+    def test_profile_database(self) -> None:
+        self.check_profile("database", "defaults")
+
+    def test_profile_files(self) -> None:
+        self.check_profile("files", "defaults")
+
+    def test_profile_vm(self) -> None:
+        self.check_profile("vm", ".*onloss=wait.*")
+
     def check_refusal(self) -> None:
         """The mount of a retired release continues."""
         for options in ((), ("--program", NEW)):
