@@ -51,6 +51,7 @@ AFFECTED = {
     "test/fuzz/": f"fuzz {TIDY}",
     "test/guests/": "guests",
     "test/deploy/kubernetes/": "kubernetes systemd",
+    "test/load/bystanders.py": "bystanders",
     "test/package/": "package",
     "test/planted/": f"{CPP_TESTS} planted",
     "test/deploy/proxmox/": "e2e kernel package",

@@ -19,6 +19,8 @@ import support  # noqa: E402
 from iscsi import Target  # noqa: E402
 from support import run, tool, wait_until  # noqa: E402
 
+MOST_NODES = 64
+cluster.SIZE_MIB = 1024  # the fixture's first volume must hold that many journals
 MIB = 1 << 20
 GIB = 1 << 30
 TIB = 1 << 40
@@ -109,7 +111,8 @@ class Bystanders(cluster.LunTest):
 
     def prepare(self):
         os.truncate(self.image, self.size)
-        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", str(self.nodes_count + 1), "-J", "32",
+        journals = min(self.nodes_count + 1, MOST_NODES)
+        run(tool("mkfs.corral"), "-q", "-O", "-t", "test:cluster", "-j", str(journals), "-J", "32",
             self.image, timeout=600)
         run(tool("corral"), "config", "set", self.image, "failure-timeout", f"{self.timeout_seconds}s")
         self.writers = {}
